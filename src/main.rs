@@ -8,6 +8,7 @@ use clap::Parser as _;
 use cli::{Args, run};
 
 fn main() -> ExitCode {
+    runtime::start_clocks();
     allocator::configure();
     run(Args::parse())
 }

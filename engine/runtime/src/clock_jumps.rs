@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use types::{Monotonic, TimestampMs};
 
-/// A step of up to this size is followed at once.
+/// Steps are followed at once while their sum is within this size.
 const TOLERANCE_MS: u64 = 2_000;
 
 /// The time for which a jump must last. NTP can take about half of it to step a wrong clock back.
@@ -41,6 +41,13 @@ types::mutants! {
 pub struct TimeBounds {
     pub earliest: TimestampMs,
     pub latest: TimestampMs,
+    /// The one of the two that is right if the jump is a brief one.
+    pub believed: TimestampMs,
+}
+
+/// Reads the time that the process believes. Call this first, because a jump before it is followed.
+pub fn start_clocks() {
+    crate::uring::wall_clock_origin();
 }
 
 /// Reads the wall clock, and allows for a recent jump.
@@ -61,7 +68,7 @@ pub fn stamp_time() -> TimestampMs {
 /// One shard's view of the wall clock.
 #[derive(Debug)]
 pub(crate) struct WallClock {
-    offsets: Cell<Option<Offsets>>,
+    offsets: Cell<Offsets>,
     /// The wall clock at the latest comparison.
     compared_at: Cell<TimestampMs>,
     /// Every shard notices a jump, but only one logs it.
@@ -69,9 +76,10 @@ pub(crate) struct WallClock {
 }
 
 impl WallClock {
-    pub(crate) fn new(is_logging: bool) -> Self {
+    /// `origin` is the wall clock at the start of the monotonic one.
+    pub(crate) fn new(origin: TimestampMs, is_logging: bool) -> Self {
         Self {
-            offsets: Cell::new(None),
+            offsets: Cell::new(Offsets::new(Monotonic::ZERO, origin)),
             compared_at: Cell::new(TimestampMs::NONE),
             is_logging,
         }
@@ -79,16 +87,18 @@ impl WallClock {
 
     /// Forgets the jumps, as a new process does.
     #[cfg(feature = "sim")]
-    pub(crate) fn reset(&self) {
-        self.offsets.set(None);
+    pub(crate) fn reset(&self, now: Monotonic, wall: TimestampMs) {
+        self.offsets.set(Offsets::new(now, wall));
+        self.compared_at.set(TimestampMs::NONE);
     }
 
     fn read(&self) -> TimeBounds {
         let wall = crate::wall_clock();
         let moved = wall.0.saturating_sub(self.compared_at.get().0);
-        match self.offsets.get() {
-            Some(offsets) if (0..COMPARISON_INTERVAL_MS).contains(&moved) => offsets.bounds(wall),
-            _ => self.compare(),
+        if (0..COMPARISON_INTERVAL_MS).contains(&moved) {
+            self.offsets.get().bounds(wall)
+        } else {
+            self.compare()
         }
     }
 
@@ -100,10 +110,9 @@ impl WallClock {
                 break (before, wall);
             }
         };
-        let known = self.offsets.get();
-        let mut offsets = known.unwrap_or_else(|| Offsets::new(now, wall));
+        let mut offsets = self.offsets.get();
         let change = offsets.observe(now, wall);
-        self.offsets.set(Some(offsets));
+        self.offsets.set(offsets);
         self.compared_at.set(wall);
         match change.filter(|_| self.is_logging) {
             Some(Change::Jumped { ahead_ms }) => tracing::warn!(
@@ -126,6 +135,8 @@ impl WallClock {
 struct Offsets {
     believed: i64,
     current: i64,
+    /// The offset nearest to the believed one at any time from `since` on.
+    lasting: i64,
     /// The time of the latest jump.
     since: Monotonic,
 }
@@ -145,36 +156,46 @@ impl Offsets {
         Self {
             believed: offset(now, wall),
             current: offset(now, wall),
+            lasting: offset(now, wall),
             since: now,
         }
     }
 
     fn observe(&mut self, now: Monotonic, wall: TimestampMs) -> Option<Change> {
-        let was_in_doubt = self.current != self.believed;
+        let was_in_doubt = self.ahead_ms() != 0;
         let previous = std::mem::replace(&mut self.current, offset(now, wall));
-        if self.current.abs_diff(self.believed) <= TOLERANCE_MS {
-            self.believed = self.current;
+        let ahead_ms = self.ahead_ms();
+        if ahead_ms == 0 {
             return was_in_doubt.then_some(Change::Returned);
         }
-        if self.current.abs_diff(previous) > TOLERANCE_MS {
-            self.since = now;
-            let ahead_ms = self.current.saturating_sub(self.believed);
+        if !was_in_doubt || self.current.abs_diff(previous) > TOLERANCE_MS {
+            (self.lasting, self.since) = (self.current, now);
             return Some(Change::Jumped { ahead_ms });
+        }
+        // Small steps do not restart the hour, or a clock that drifts would never be followed.
+        if self.current.abs_diff(self.believed) < self.lasting.abs_diff(self.believed) {
+            self.lasting = self.current;
         }
         if now.since(self.since) < SETTLING_TIME || is_on(Mutant::JumpNeverBelieved) {
             return None;
         }
-        self.believed = self.current;
+        (self.believed, self.lasting, self.since) = (self.lasting, self.current, now);
         Some(Change::Lasted)
     }
 
-    fn bounds(self, wall: TimestampMs) -> TimeBounds {
+    /// Returns the size of the jump that is in doubt.
+    fn ahead_ms(self) -> i64 {
         let ahead_ms = self.current.saturating_sub(self.believed);
-        let believed = TimestampMs(wall.0.saturating_sub(ahead_ms));
+        if ahead_ms.unsigned_abs() > TOLERANCE_MS { ahead_ms } else { 0 }
+    }
+
+    fn bounds(self, wall: TimestampMs) -> TimeBounds {
+        let believed = TimestampMs(wall.0.saturating_sub(self.ahead_ms()));
         let unless = |mutant| if is_on(mutant) { wall } else { believed };
         TimeBounds {
             earliest: wall.min(unless(Mutant::ExpiryFollowsJump)),
             latest: wall.max(unless(Mutant::StampsFollowJump)),
+            believed,
         }
     }
 }
@@ -197,7 +218,7 @@ mod tests {
         let now = Monotonic::from_start(Duration::from_secs(second.unsigned_abs()));
         let wall = TimestampMs((START + second + error) * 1_000);
         let change = offsets.observe(now, wall);
-        let TimeBounds { earliest, latest } = offsets.bounds(wall);
+        let TimeBounds { earliest, latest, .. } = offsets.bounds(wall);
         let ahead = |time: TimestampMs| time.0 / 1_000 - START - second;
         (change, ahead(earliest), ahead(latest))
     }
@@ -237,10 +258,16 @@ mod tests {
     }
 
     #[test]
-    fn small_steps_are_followed_at_once() {
+    fn small_steps_are_followed_until_they_add_up_to_a_jump() {
         let mut it = start();
-        for step in 1..100 {
-            assert_eq!(read(&mut it, step, 2 * step), (None, 2 * step, 2 * step));
+        assert_eq!(read(&mut it, 1, 2), (None, 2, 2));
+        assert_eq!(read(&mut it, 2, 4), (Some(jumped(4)), 0, 4));
+        for step in 3..=100 {
+            assert_eq!(read(&mut it, 3_000 + step, 2 * step), (None, 0, 2 * step));
         }
+        // Only the first four seconds have lasted for an hour.
+        assert_eq!(read(&mut it, 3_602, 200), (Some(Change::Lasted), 4, 200));
+        assert_eq!(read(&mut it, 7_201, 200), (None, 4, 200));
+        assert_eq!(read(&mut it, 7_202, 200), (Some(Change::Lasted), 200, 200));
     }
 }

@@ -10,11 +10,11 @@ use types::{Monotonic, TimestampMs};
 
 use super::context::Context;
 use super::executor::{Event, EventKey};
-use super::world::World;
+use super::world::{Host, World};
 use crate::clock_jumps::WallClock;
 
 /// The initial wall clock time of every host: 2026-01-01 00:00:00 UTC.
-const WALL_CLOCK_START_MS: i64 = 1_767_225_600_000;
+pub(super) const WALL_CLOCK_START_MS: i64 = 1_767_225_600_000;
 
 pub(crate) fn now() -> Monotonic {
     Context::with(|context| Monotonic::from_start(context.world.executor.now()))
@@ -43,11 +43,12 @@ pub(crate) fn busy_time() -> Duration {
 }
 
 pub(crate) fn wall_clock() -> TimestampMs {
-    Context::with(|context| {
-        let elapsed = context.world.executor.now().as_millis();
-        let elapsed = i64::try_from(elapsed).expect("a simulation ends within 500 years");
-        TimestampMs(WALL_CLOCK_START_MS + elapsed + context.host.clock_offset_ms.get())
-    })
+    Context::with(|context| wall_clock_of(&context.host, context.world.executor.now()))
+}
+
+pub(super) fn wall_clock_of(host: &Host, elapsed: Duration) -> TimestampMs {
+    let elapsed = i64::try_from(elapsed.as_millis()).expect("a simulation ends within 500 years");
+    TimestampMs(WALL_CLOCK_START_MS + elapsed + host.clock_offset_ms.get())
 }
 
 /// The shards of a simulated node share one view.

@@ -293,7 +293,9 @@ impl Simulation {
         let shards = host.shards.get();
         let generation = host.starts.get() + 1;
         host.starts.set(generation);
-        host.wall_clock.reset();
+        let now = self.world.executor.now();
+        let wall = super::clock::wall_clock_of(host, now);
+        host.wall_clock.reset(types::Monotonic::from_start(now), wall);
         host.running.set(shards);
         for end in Mesh::<Q, R>::ends(shards) {
             let owner = Owner {

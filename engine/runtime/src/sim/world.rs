@@ -58,7 +58,7 @@ impl Host {
             address: Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + number),
             disk: Rc::new(Disk::new()),
             clock_offset_ms: Cell::new(0),
-            wall_clock: WallClock::new(true),
+            wall_clock: WallClock::new(types::TimestampMs(super::clock::WALL_CLOCK_START_MS), true),
             signals: RefCell::new(Self::new_signal_queue()),
             shards: Cell::new(0),
             power_failures: Cell::new(0),

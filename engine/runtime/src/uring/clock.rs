@@ -8,11 +8,15 @@ use types::{Monotonic, TimestampMs};
 
 use super::sys;
 
-/// The origin of the monotonic clock, shared by all shards.
-static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+/// The origin of the monotonic clock, shared by all shards, and the wall clock at that moment.
+static START: LazyLock<(Instant, TimestampMs)> = LazyLock::new(|| (Instant::now(), wall_clock()));
+
+pub(crate) fn wall_clock_origin() -> TimestampMs {
+    START.1
+}
 
 pub(crate) fn now() -> Monotonic {
-    Monotonic::from_start(START.elapsed())
+    Monotonic::from_start(START.0.elapsed())
 }
 
 /// Reads the wall clock. Times before the Unix epoch are clamped to it.

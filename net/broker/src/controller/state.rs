@@ -81,7 +81,8 @@ impl Metadata {
 
     pub(crate) fn decide(&self, request: &Request) -> Result<Decision, DecideError> {
         let controller = self.controller.borrow();
-        controller.decide(runtime::wall_clock(), request)
+        // Leader epochs skip with the clock, and a brief jump must not use them up.
+        controller.decide(runtime::time_bounds().believed, request)
     }
 
     /// Waits for changes that the shards have not seen, and takes them.

@@ -82,8 +82,6 @@ pub fn run(
 }
 
 async fn run_worker(shard: Rc<Shard>, local: Rc<LocalController>, plan: Arc<Plan>) {
-    // A shard believes its first reading of the clock, which must not wait for the recovery.
-    runtime::time_bounds();
     if plan.cluster.is_some() {
         // A shard that waits for a hung disk could not report it, and would itself count as hung.
         runtime::offload_disk_operations();

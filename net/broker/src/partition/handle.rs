@@ -432,7 +432,7 @@ impl Partition {
             timestamp_type: config.timestamp_type(),
             timestamp_window: TimestampWindow::around(
                 now,
-                config.timestamp_before_max_ms(),
+                allow_for_jump(config.timestamp_before_max_ms()),
                 config.timestamp_after_max_ms(),
             ),
             keys: config.keys(),
@@ -605,4 +605,14 @@ impl From<Offline> for PartitionError {
     fn from(offline: Offline) -> Self {
         Self::Read(ReadError::Offline(offline))
     }
+}
+
+/// Extends `message.timestamp.before.max.ms` by a jump of the clock, since an append has the later
+/// of the two possible times.
+fn allow_for_jump(before_ms: u64) -> u64 {
+    if before_ms >= i64::MAX.unsigned_abs() {
+        return before_ms;
+    }
+    let bounds = runtime::time_bounds();
+    before_ms.saturating_add(bounds.latest.0.abs_diff(bounds.earliest.0))
 }

@@ -200,7 +200,8 @@ impl Partition {
         marker: &Marker,
     ) -> Result<AppendedBatch, AppendError> {
         let context = AppendContext {
-            now: runtime::stamp_time(),
+            // A marker from the future would hold back retention and compaction until then.
+            now: runtime::time_bounds().believed,
             leader_epoch,
             first_sequence: FirstSequence::Unchecked,
         };

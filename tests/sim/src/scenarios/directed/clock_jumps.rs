@@ -5,16 +5,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use config::NodeConfig;
+use record::{BatchBuilder, Compression, NewRecord};
 use runtime::clock_jumps::{self, Mutant};
 use runtime::sim::Crash;
-use types::{NodeId, ProducerId};
+use types::{NodeId, ProducerId, TimestampMs};
 use wire::Call;
+use wire::messages::describe_configs::RESOURCE_TOPIC;
 use wire::messages::{
-    describe_producers, describe_transactions, find_coordinator, init_producer_id, offset_commit,
+    incremental_alter_configs as alter,    describe_producers, describe_transactions, find_coordinator, init_producer_id, offset_commit,
     offset_fetch,
 };
 
-use super::{Run, TOPIC, builder_of, produce_with};
+use super::{Run, TOPIC, builder_of, plain_produce, produce_with};
 use crate::checkers::{Checked, fail};
 use crate::harness::cluster::Cluster;
 use crate::harness::driver::{Driver as _, PROGRESS};
@@ -273,6 +275,60 @@ fn a_jump_while_a_node_waits_for_the_quorum_deletes_nothing() -> Checked {
     run.simulation().run_for(Duration::from_secs(20));
     first.host.step_wall_clock(-30 * DAY_MS);
     check("after a jump during a start", &run.losses(TOPIC)?, &[])
+}
+
+#[test]
+fn a_jump_before_the_shards_run_deletes_nothing() -> Checked {
+    let run = Run::with_quick_expiry(1, 1)?;
+    run.store_state(TOPIC)?;
+    run.cluster.crash(NodeId(1), Crash::Process);
+    run.cluster.node(NodeId(1)).start(2);
+    run.step_clocks(30 * DAY_MS);
+    run.heal()?;
+    run.simulation().run_for(Duration::from_secs(20));
+    check("after a jump during a start", &run.losses(TOPIC)?, &[])
+}
+
+#[test]
+fn a_jump_forward_does_not_reject_right_timestamps() -> Checked {
+    let run = Run::with_quick_expiry(1, 1)?;
+    let configs = [
+        ("message.timestamp.type", "CreateTime"),
+        ("message.timestamp.before.max.ms", "60000"),
+    ];
+    let configs = configs.map(|(name, value)| alter::Change {
+        name: name.to_owned(),
+        config_operation: alter::OPERATION_SET,
+        value: Some(value.to_owned()),
+    });
+    let resources = vec![alter::Resource {
+        resource_type: RESOURCE_TOPIC,
+        resource_name: TOPIC.to_owned(),
+        configs: configs.into(),
+    }];
+    let request = alter::Request {
+        resources,
+        validate_only: false,
+    };
+    assert_eq!(run.call(1, &request).responses[0].error_code, 0);
+    let now = run.simulation().block_on(async { runtime::wall_clock() });
+    run.step_clocks(30 * DAY_MS);
+    let write = |timestamp| {
+        let mut builder = BatchBuilder::new(Compression::None);
+        let record = NewRecord {
+            timestamp,
+            key: None,
+            value: None,
+            headers: &[],
+        };
+        builder.push(&record).unwrap();
+        let mut request = plain_produce();
+        request.topic_data[0].partition_data[0].records = Some(builder.build().unwrap());
+        run.call(1, &request).responses[0].partition_responses[0].error_code
+    };
+    let invalid = types::ErrorCode::InvalidTimestamp.code();
+    assert_eq!([TimestampMs(now.0 - DAY_MS), now].map(write), [invalid, 0]);
+    Ok(())
 }
 
 #[test]
