@@ -132,7 +132,9 @@ fn a_logger_and_the_level_of_the_node_change_at_once() {
     wait_for("the node to notice", || {
         let (_, page) = get(node.admin(), "/metrics");
         let is_count = |it: &&str| it.starts_with("riverrun_connections_broken_total");
-        such_that(page, |it| it.lines().filter(is_count).any(|it| it.ends_with(" 1")))
+        such_that(page, |it| {
+            it.lines().filter(is_count).any(|it| it.ends_with(" 1"))
+        })
     });
     assert_eq!(
         alter(

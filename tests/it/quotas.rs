@@ -274,12 +274,16 @@ fn a_waiting_request_is_dropped_with_its_connection_unless_it_has_no_response() 
     muted.send(&produce_request(TOPIC, b"repeated elsewhere"), 9);
     drop(muted);
     wait_for("both requests to be dropped", || {
-        such_that(broker.log().text(), |it| it.matches("has given up").count() == 2)
+        such_that(broker.log().text(), |it| {
+            it.matches("has given up").count() == 2
+        })
     });
     admin.set(Some("eager"), "producer_byte_rate", None);
     let end = wait_for("the request without a response", || {
         let response = admin.call(&fetch_request(TOPIC, 1), 11);
-        such_that(response.responses[0].partitions[0].high_watermark, |&it| it > 1)
+        such_that(response.responses[0].partitions[0].high_watermark, |&it| {
+            it > 1
+        })
     });
     assert_eq!(end, 2);
 }

@@ -186,7 +186,11 @@ impl Offsets {
     /// Returns the size of the jump that is in doubt.
     fn ahead_ms(self) -> i64 {
         let ahead_ms = self.current.saturating_sub(self.believed);
-        if ahead_ms.unsigned_abs() > TOLERANCE_MS { ahead_ms } else { 0 }
+        if ahead_ms.unsigned_abs() > TOLERANCE_MS {
+            ahead_ms
+        } else {
+            0
+        }
     }
 
     fn bounds(self, wall: TimestampMs) -> TimeBounds {
@@ -218,7 +222,9 @@ mod tests {
         let now = Monotonic::from_start(Duration::from_secs(second.unsigned_abs()));
         let wall = TimestampMs((START + second + error) * 1_000);
         let change = offsets.observe(now, wall);
-        let TimeBounds { earliest, latest, .. } = offsets.bounds(wall);
+        let TimeBounds {
+            earliest, latest, ..
+        } = offsets.bounds(wall);
         let ahead = |time: TimestampMs| time.0 / 1_000 - START - second;
         (change, ahead(earliest), ahead(latest))
     }

@@ -188,7 +188,7 @@ impl<'a, S: Service> Dialog<'a, S> {
                 received: frame.received,
                 is_only_in_flight: connection.window.in_flight() == 0,
                 budget: ResponseBudget::of(VERSIONS_MEMORY),
-admitted: None,
+                admitted: None,
             };
             let service = &connection.shared.service;
             match Box::pin(service.call(&connection.session, request)).await {

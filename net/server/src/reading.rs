@@ -125,7 +125,8 @@ async fn next_frame<S: Service>(
     liveness.reading.set(Reading::Serving);
     // Check the mute only now, because a response may have muted the connection during the wait for
     // the length.
-    if connection.session.muted_until() > Monotonic::ZERO || connection.shared.service.has_quotas() {
+    if connection.session.muted_until() > Monotonic::ZERO || connection.shared.service.has_quotas()
+    {
         Box::pin(await_turn(connection, reader, length)).await?;
     }
     let stopwatch = &connection.stopwatch;

@@ -19,7 +19,7 @@ pub(crate) struct Seats {
 impl Seats {
     pub(crate) fn open(&mut self, peer: SocketAddr) {
         let seats = self.users.entry(peer).or_default();
-seats.push(Principal::ANONYMOUS);
+        seats.push(Principal::ANONYMOUS);
     }
 
     /// Gives an open connection to a user, unless that has its share of `limit`. A user that has all
@@ -42,7 +42,7 @@ seats.push(Principal::ANONYMOUS);
             return false;
         }
         let mut seats = self.users.get_mut(&peer).into_iter().flatten();
-if let Some(seat) = seats.find(|it| it.is_anonymous()) {
+        if let Some(seat) = seats.find(|it| it.is_anonymous()) {
             *seat = user.clone();
             self.shares.change(user, [0], [1]);
             self.logged_in += usize::from(!user.is_anonymous());

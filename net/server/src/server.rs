@@ -351,7 +351,9 @@ async fn serve_secured<S: Service>(
             ticket,
             (&mut reader, &mut writer),
         ));
-        if let Err(error) = connection.gate.measure(encrypting.as_mut()).await {
+        let encrypted = connection.gate.measure(encrypting.as_mut()).await;
+        drop(encrypting);
+        if let Err(error) = encrypted {
             // Close gracefully, so that the client can read the alert.
             if Box::pin(writer.close()).await.is_ok() {
                 linger(&mut reader).await;

@@ -295,7 +295,7 @@ impl Simulation {
         host.starts.set(generation);
         let now = self.world.executor.now();
         let wall = super::clock::wall_clock_of(host, now);
-        host.wall_clock.reset(types::Monotonic::from_start(now), wall);
+        host.wall_clock.reset(Monotonic::from_start(now), wall);
         host.running.set(shards);
         for end in Mesh::<Q, R>::ends(shards) {
             let owner = Owner {

@@ -163,7 +163,11 @@ fn growth(image: &Image, new: &NewPartitions) -> Mutation {
     let added = topic.map_or(0, |it| wanted.saturating_sub(it.partitions.len()));
     Mutation {
         new_partitions: added.min(REQUEST_PARTITIONS_MAX),
-        unforeseen: if added == 0 { wanted.saturating_sub(1) } else { 0 },
+        unforeseen: if added == 0 {
+            wanted.saturating_sub(1)
+        } else {
+            0
+        },
         ..Mutation::default()
     }
 }

@@ -32,7 +32,9 @@ pub(crate) use partitions::{
     ByOwner, Group, PlannedOp, check_epoch, check_leader, execute_all, find_partition,
     partition_id, resolve,
 };
-pub(crate) use quota::{Admitted, Applicant, Meter, Usage, admit, is_fetch, quota_client_id, throttle_ms};
+pub(crate) use quota::{
+    Admitted, Applicant, Meter, Usage, admit, is_fetch, quota_client_id, throttle_ms,
+};
 pub(crate) use read_only::is_read_only;
 pub(crate) use rejections::{Rejections, is_routine, logged_client, logged_sender};
 pub(crate) use software::is_librdkafka;

@@ -11,7 +11,8 @@ use wire::api::ApiKey;
 
 use super::services::Services;
 use crate::api::{
-    Access, Admitted, Applicant, Caller, HandlerResult, Meter, RequestContext, admit, cost, is_fetch, is_read_only,
+    Access, Admitted, Applicant, Caller, HandlerResult, Meter, RequestContext, admit, cost,
+    is_fetch, is_read_only,
 };
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;

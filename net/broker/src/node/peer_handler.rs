@@ -176,7 +176,7 @@ async fn execute_forwarded(
         received: now,
         is_only_in_flight: true,
         budget: ResponseBudget::of(RESPONSE_MEMORY),
-admitted: None,
+        admitted: None,
     };
     let response = match worker
         .handlers

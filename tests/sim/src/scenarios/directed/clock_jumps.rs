@@ -12,8 +12,8 @@ use types::{NodeId, ProducerId, TimestampMs};
 use wire::Call;
 use wire::messages::describe_configs::RESOURCE_TOPIC;
 use wire::messages::{
-    incremental_alter_configs as alter,    describe_producers, describe_transactions, find_coordinator, init_producer_id, offset_commit,
-    offset_fetch,
+    describe_producers, describe_transactions, find_coordinator,
+    incremental_alter_configs as alter, init_producer_id, offset_commit, offset_fetch,
 };
 
 use super::{Run, TOPIC, builder_of, plain_produce, produce_with};

@@ -76,7 +76,10 @@ fn records_without_acknowledgement_keep_to_the_quota_and_all_arrive() -> Checked
         let run = Run::with_quota(seed)?;
         drop(run.flood(0));
         let stored = run.stored_after(30);
-        assert!((RECORDS_MAX / 2..=RECORDS_MAX).contains(&stored), "{stored}");
+        assert!(
+            (RECORDS_MAX / 2..=RECORDS_MAX).contains(&stored),
+            "{stored}"
+        );
         assert_eq!(run.stored_after(150), CONNECTIONS * REQUESTS);
     }
     Ok(())
