@@ -78,8 +78,8 @@ fn a_transaction_commits_offsets_by_topic_id_with_the_errors_of_its_version() {
     let nodes = [broker.address()];
     let id = caller.call(&metadata(TOPIC, false), 12).topics[0].topic_id;
     let mut producer = Producer::start(&nodes, "copier", Protocol::V2);
-    let commit = |version, topic_id, epoch| {
-        let request = msg!(txn_offset_commit::Request {
+    let request = |topic_id, epoch| {
+        msg!(txn_offset_commit::Request {
             transactional_id: producer.name.clone(),
             group_id: GROUP.to_owned(),
             producer_id: producer.id,
@@ -93,11 +93,14 @@ fn a_transaction_commits_offsets_by_topic_id_with_the_errors_of_its_version() {
                     committed_offset: 7
                 })],
             }]
-        });
-        let code = |it: &m::txn_offset_commit::Response| it.topics[0].partitions[0].error_code;
-        call(&nodes, &request, version, code).map(|it| it.topics[0].topic_id)
+        })
     };
-    assert_eq!(commit(6, TopicId::ZERO, 1), Err(ErrorCode::UnknownTopicId));
+    let code = |it: &m::txn_offset_commit::Response| it.topics[0].partitions[0].error_code;
+    let commit = |version, topic_id, epoch| {
+        call(&nodes, &request(topic_id, epoch), version, code).map(|it| it.topics[0].topic_id)
+    };
+    let unknown = caller.call(&request(TopicId::ZERO, 1), 6);
+    assert_eq!(code(&unknown), ErrorCode::UnknownTopicId.code());
     assert_eq!(commit(5, id, 1), Err(ErrorCode::IllegalGeneration));
     assert_eq!(commit(6, id, 1), Err(ErrorCode::GroupIdNotFound));
 

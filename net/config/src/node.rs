@@ -628,7 +628,7 @@ mod tests {
         let names: BTreeSet<_> = keys().map(|key| key.name).collect();
         assert_eq!(names.len(), keys().count());
         assert!(NODE_KEYS.len() <= 100, "{}", NODE_KEYS.len());
-        assert!(TOPIC_KEYS.len() <= 20, "{}", TOPIC_KEYS.len());
+        assert!(TOPIC_KEYS.len() <= 21, "{}", TOPIC_KEYS.len());
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use controller::image::Configs;
 use controller::{ConfigRefusal, ConfigSchema as _, Image, ResourceKind};
 
+use crate::ConfigText;
 use crate::describe::describe_topic;
 use crate::key::ConfigType;
 use crate::layers::ConfigSource;
@@ -137,15 +138,18 @@ fn every_topic_and_group_config_of_kafka_is_accepted() {
 
 #[test]
 fn every_broker_config_of_kafka_is_known_in_a_file_and_at_runtime() {
-    let unknown = NodeConfig::read(b"log.dirs=/data\nmy.own=5\n", &[""; 0]);
-    assert!(format!("{:?}", unknown.unwrap()).contains("no such key"));
+    let load = |name: &str, value: &str| {
+        let file = format!("log.dirs=/data\n{name}={value}\n");
+        let loaded = NodeConfig::load::<&str>(ConfigText::Properties(file.as_bytes()), &[], &[]);
+        loaded.map(|it| format!("{it:?}").contains("no such key"))
+    };
+    assert!(load("my.own", "5").unwrap());
     let configs = kafka_configs(&["static", "dynamic"]);
     assert_eq!(configs.len(), 379);
     for (name, default) in configs {
         let value = default.unwrap_or_default();
-        let file = format!("log.dirs=/data\n{name}={value}\n");
-        match NodeConfig::read(file.as_bytes(), &[""; 0]) {
-            Ok(config) => assert!(!format!("{config:?}").contains("no such key"), "{name}"),
+        match load(name, value) {
+            Ok(is_unknown) => assert!(!is_unknown, "{name}"),
             // Its default turns Kerberos on.
             Err(error) => assert_eq!(name, "sasl.enabled.mechanisms", "{error}"),
         }

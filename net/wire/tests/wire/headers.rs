@@ -209,6 +209,6 @@ fn values_that_a_version_cannot_represent_are_rejected() {
         ..api_versions::Response::default()
     };
     assert!(response.encode(2).is_ok(), "ignorable fields are left out");
-    let refused = response.encode(5).unwrap_err();
-    assert!(matches!(refused, Unencodable::NoVersion { version: 5, .. }));
+    let refused = response.encode(6).unwrap_err();
+    assert!(matches!(refused, Unencodable::NoVersion { version: 6, .. }));
 }
