@@ -108,6 +108,7 @@ class Kafka:
         ]
         self.libraries = f"{tools.parent}/kafka/libs/*:{tools}/java/driver.jar"
         self.test_libraries = f"{self.libraries}:{tools.parent}/kafka/test-libs/*"
+        self.connect_libraries = f"{tools.parent}/kafka/connect-libs/*"
         self.log = self.file(LOG_CONFIGURATION).rename(scratch / "log4j2.xml")
 
     def command(self, tool, arguments):
@@ -116,6 +117,8 @@ class Kafka:
             index = 1 if tool in SUBCOMMAND_FIRST else 0
             words[index:index] = ["--bootstrap-server", self.bootstrap]
         libraries = self.test_libraries if tool == "streams-smoke-test" else self.libraries
+        if tool.startswith("connect-"):
+            libraries = self.connect_libraries
         return [*self.java, f"-Dlog4j2.configurationFile={self.log}", "-cp", libraries, TOOLS[tool], *words]
 
     def __call__(self, tool, *arguments, given=None, seconds=SECONDS):
