@@ -173,6 +173,12 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "share group {{ $labels.group }} has not finished some records: {{ $labels.outcome }}"
+      - alert: RiverrunDeadLettersBlocked
+        expr: sum by (group, topic) (riverrun_share_blocked_dead_letters) > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "share group {{ $labels.group }} cannot copy records of {{ $labels.topic }} to its dead-letter topic"
       # These three need a job that scrapes `riverrun mirror run --metrics`.
       - alert: RiverrunCopierDown
         expr: up{job="riverrun-mirror"} == 0

@@ -211,7 +211,7 @@ fn feature_levels_are_reported() {
         );
         assert_eq!(
             (shares.name.as_str(), shares.max_version),
-            ("share.version", 1)
+            ("share.version", 2)
         );
         assert_eq!(
             (transactions.name.as_str(), transactions.max_version),

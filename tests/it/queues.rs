@@ -1,5 +1,6 @@
 //! Share groups (KIP-932), with plain requests.
 
+mod dead_letters;
 mod with_tiers;
 
 use std::net::SocketAddr;

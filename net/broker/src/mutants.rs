@@ -181,6 +181,10 @@ pub mod shares {
             AcquiredBeyondResponse,
             /// A partition is assigned without a stored start, which is left to its first fetch.
             AssignedBeforeStart,
+            /// A record is finished before its copy in the dead-letter topic is committed.
+            FinishedBeforeCopy,
+            /// The leader of a dead-letter topic responds before the copy is committed.
+            CopyAcknowledgedEarly,
         }
     }
 }

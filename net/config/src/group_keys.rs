@@ -7,6 +7,7 @@ use controller::ConfigRefusal;
 use controller::image::Configs;
 use coordinator::{Assignor, ConsumerSettings, GroupType, MigrationPolicy, Timing};
 
+use super::dead_letter_keys::{self, COPY_RECORD, TOPIC_NAME};
 use super::describe::{ConfigEntry, dynamic_entry};
 use super::key::Key;
 use super::layers::{ConfigSource, Layer};
@@ -18,10 +19,12 @@ const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 
-pub(super) const NAMES: [&str; 12] = [
+pub(super) const NAMES: [&str; 14] = [
     ASSIGNMENT_INTERVAL,
     HEARTBEAT_INTERVAL,
     SESSION_TIMEOUT,
+    COPY_RECORD,
+    TOPIC_NAME,
     share_keys::ASSIGNMENT_INTERVAL,
     share_keys::OFFSET_RESET,
     share_keys::DELIVERY_LIMIT,
@@ -36,7 +39,8 @@ pub(super) const NAMES: [&str; 12] = [
 /// Returns the key that holds the default of a group config.
 pub(super) fn find(name: &str) -> Option<&'static Key> {
     let of_node = node::find(&format!("group.{name}")).filter(|_| NAMES.contains(&name));
-    let mut others = GROUP_ONLY_KEYS.iter().chain(UNUSED_GROUP_KEYS);
+    let others = GROUP_ONLY_KEYS.iter().chain(dead_letter_keys::GROUP_KEYS);
+    let mut others = others.chain(UNUSED_GROUP_KEYS);
     of_node.or_else(|| others.find(|key| key.name == name))
 }
 

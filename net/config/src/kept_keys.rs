@@ -156,7 +156,7 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
         Kind::Boolean,
         Unit::None,
         "false",
-        "No effect: share groups have no dead-letter topics.",
+        "Whether share groups may use the topic as their dead-letter topic.",
     ),
 ];
 

@@ -133,7 +133,8 @@ impl ConfigType {
             | Kind::Address(_)
             | Kind::Listeners(_)
             | Kind::MirrorSource
-            | Kind::Text => Self::String,
+            | Kind::Text
+            | Kind::TextOrEmpty => Self::String,
         }
     }
 }

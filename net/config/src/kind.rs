@@ -38,9 +38,16 @@ impl Unit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// An integer in `min..=max`.
-    Integer { min: i64, max: i64 },
+    Integer {
+        min: i64,
+        max: i64,
+    },
     /// An integer in `min..=max`, or the special value `other`.
-    IntegerOr { other: i64, min: i64, max: i64 },
+    IntegerOr {
+        other: i64,
+        min: i64,
+        max: i64,
+    },
     /// A number from 0 to 1.
     Fraction,
     /// `true` or `false`.
@@ -58,7 +65,9 @@ pub enum Kind {
     /// `host:port`, or a comma-separated list of `name://host:port`.
     Listeners(AddressUse),
     /// A non-empty, comma-separated list of distinct paths.
-    Paths { count_max: usize },
+    Paths {
+        count_max: usize,
+    },
     /// A non-empty, comma-separated list of `id@host:port` with distinct IDs.
     Voters,
     /// A comma-separated list of `name://range`, possibly empty.
@@ -67,6 +76,7 @@ pub enum Kind {
     MirrorSource,
     /// Any non-empty string.
     Text,
+    TextOrEmpty,
 }
 
 /// An error from parsing a config value.
@@ -101,7 +111,7 @@ pub enum Value {
     Paths(Vec<PathBuf>),
     Voters(Vec<Voter>),
     Proxies(Vec<ProxySource>),
-    /// A value of [`Kind::Text`], [`Kind::Words`], [`Kind::Replicas`] or [`Kind::MirrorSource`].
+    /// A value of a kind of text, of [`Kind::Replicas`] or of [`Kind::MirrorSource`].
     Text(String),
 }
 
@@ -167,7 +177,7 @@ impl Kind {
                 Ok(Value::Text(source.to_string()))
             }
             Self::Text if text.is_empty() => Err(ConfigRefusal::Empty.into()),
-            Self::Text | Self::Words => Ok(Value::Text(text.to_owned())),
+            Self::Text | Self::TextOrEmpty | Self::Words => Ok(Value::Text(text.to_owned())),
         }
     }
 
@@ -218,6 +228,7 @@ impl Kind {
             }
             Self::MirrorSource => "cluster ID/topic ID; or empty".to_owned(),
             Self::Text => "any text".to_owned(),
+            Self::TextOrEmpty => "any text; or empty".to_owned(),
         }
     }
 }

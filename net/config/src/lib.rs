@@ -9,6 +9,8 @@ mod address;
 mod advice;
 mod authentication;
 mod broker_keys;
+mod dead_letter_keys;
+pub mod dead_letters;
 mod describe;
 mod document;
 mod engine;

@@ -12,6 +12,7 @@ use types::limits::{
 use types::{ByteCount, NodeId};
 
 use super::address::{Address, AddressUse};
+use super::dead_letter_keys;
 use super::key::Key;
 use super::kind::{Kind, Unit, Value};
 use super::listeners::ListenerAddress;
@@ -497,6 +498,7 @@ pub(super) fn keys() -> impl Iterator<Item = &'static Key> {
     NODE_KEYS
         .iter()
         .chain(SHARE_KEYS)
+        .chain(dead_letter_keys::NODE_KEYS)
         .chain(REMOTE_KEYS)
         .chain(RATE_KEYS.iter().chain(TOPIC_KEYS).map(|row| &row.key))
 }

@@ -13,6 +13,7 @@ use storage::BackgroundRates;
 use types::ByteCount;
 
 use super::broker_keys::ADDRESS_LIMITS;
+use super::dead_letter_keys::{AUTO_CREATE, NAME_PREFIX};
 use super::kafka_names::{Equivalent, KAFKA_NAMES};
 use super::key::Key;
 use super::kind::Value;
@@ -27,13 +28,15 @@ const IDLE_TIMEOUT: &str = "connections.idle.ms";
 pub(super) const COMPACTION_RATE: &str = "log.cleaner.io.max.bytes.per.second";
 const SCRUBBER_RATE: &str = "log.scrubber.io.max.bytes.per.second";
 
-const KEYS: [&str; 6] = [
+const KEYS: [&str; 8] = [
     LOG_LEVEL,
     CONNECTIONS,
     PER_ADDRESS,
     IDLE_TIMEOUT,
     COMPACTION_RATE,
     SCRUBBER_RATE,
+    NAME_PREFIX,
+    AUTO_CREATE,
 ];
 
 /// Returns each key's own name, and Kafka's name if that differs.

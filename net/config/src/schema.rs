@@ -14,7 +14,10 @@ use super::node::{self, NodeConfig};
 use super::security::is_security_name;
 use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
-use super::{advice, broker_keys, group_keys, kafka_names, remote_keys, runtime_keys, unused_keys};
+use super::{
+    advice, broker_keys, dead_letters, group_keys, kafka_names, remote_keys, runtime_keys,
+    unused_keys,
+};
 
 /// The controller's view of the tables of keys.
 #[derive(Clone, Debug)]
@@ -82,6 +85,10 @@ impl ConfigSchema for Schema {
         configs: &Configs,
     ) -> Result<(), (&'static str, ConfigRefusal)> {
         if kind == ResourceKind::Group {
+            if let Some(name) = dead_letters::topic_name(Some(configs)) {
+                let checked = dead_letters::check_name(&self.node, image, name);
+                checked.map_err(|refusal| (dead_letters::TOPIC_NAME, refusal))?;
+            }
             return group_keys::check(&self.node, configs);
         }
         let value = |name: &str| {

@@ -8,6 +8,7 @@ use coordinator::{ShareSettings, Timing};
 use share::Limits;
 use types::ByteCount;
 
+use super::dead_letter_keys::topic_name;
 use super::key::{INT_MAX, Key};
 use super::kind::{Kind, Unit, Value};
 
@@ -168,6 +169,7 @@ impl ShareDefaults {
                 delivery_limit: number(DELIVERY_LIMIT).try_into().expect(in_range),
                 locks_max: number(LOCKS_MAX).try_into().expect(in_range),
                 may_renew: true,
+                has_dead_letter_topic: false,
             },
             bounds: BOUNDED.map(|name| (bound(name, ".min."), bound(name, ".max."))),
         }
@@ -183,6 +185,7 @@ impl ShareDefaults {
                 delivery_limit: parsed(configs, DELIVERY_LIMIT).unwrap_or(limits.delivery_limit),
                 locks_max: parsed(configs, LOCKS_MAX).unwrap_or(limits.locks_max),
                 may_renew: parsed(configs, RENEW).unwrap_or(limits.may_renew),
+                has_dead_letter_topic: topic_name(configs).is_some(),
             },
             is_read_committed: isolation.is_some_and(|it| it == "read_committed"),
         }

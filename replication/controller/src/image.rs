@@ -45,7 +45,7 @@ pub use types::{BrokerEpoch, PartitionEpoch};
 pub type Configs = BTreeMap<String, String>;
 
 /// The newest metadata level that this release reads and writes.
-pub const LEVEL_NEWEST: u16 = LEVEL_TIERS;
+pub const LEVEL_NEWEST: u16 = LEVEL_DEAD_LETTERS;
 
 /// The feature name under which clients see and raise the metadata level.
 pub const LEVEL_FEATURE: &str = "riverrun.version";
@@ -78,6 +78,10 @@ pub const LEVEL_SHARE_GROUPS: u16 = 8;
 
 /// The first metadata level with tiered topics.
 pub const LEVEL_TIERS: u16 = 9;
+
+/// The first metadata level with dead-letter topics. An earlier release would take the mark of a
+/// dead letter for failed attempts.
+pub const LEVEL_DEAD_LETTERS: u16 = 10;
 
 /// The highest initial leader epoch of a partition. It is half the range of an epoch, to leave room
 /// for elections.

@@ -84,6 +84,11 @@ pub enum ConfigRefusal {
     #[error("the value must be one of: {}", .allowed.join(", "))]
     NotOneOf { allowed: &'static [&'static str] },
     #[error(transparent)]
+    NotATopicName(#[from] types::InvalidTopicName),
+    /// The value lacks the prefix that another config prescribes.
+    #[error("the value must begin with {prefix:?}, which is the value of {other}")]
+    WrongPrefix { prefix: String, other: &'static str },
+    #[error(transparent)]
     NotMirrorSource(#[from] types::mirror::InvalidSource),
     #[error(
         "it can only be set when a topic is created; to make a mirror writable, run `riverrun mirror promote`"

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use types::{PartitionIndex, ProducerId, TopicName, TransactionResult};
+use types::{PartitionIndex, ProducerId, TopicName, TopicPartition, TransactionResult};
 
 use crate::consumer::ConsumerState;
 use crate::mutants::{self, Mutant};
 use crate::pending::PendingOffsets;
-use crate::record::{CommittedOffset, GroupMetadata, Offsets, Record};
+use crate::record::{CommittedOffset, GroupMetadata, Offsets, Record, ShareRecord};
 use crate::settings::GroupType;
 use crate::share_state::ShareState;
 use crate::text::GroupId;
@@ -80,6 +80,8 @@ pub struct PersistentState {
     weight: usize,
     /// The groups in which each open transaction has committed offsets.
     transactions: BTreeMap<ProducerId, BTreeSet<GroupId>>,
+    /// The share-partitions whose snapshots have dead letters.
+    marked: BTreeSet<(GroupId, TopicPartition)>,
 }
 
 impl PersistentState {
@@ -97,6 +99,11 @@ impl PersistentState {
         let start = id.map_or(Bound::Unbounded, Bound::Excluded);
         let mut groups = self.groups.range::<GroupId, _>((start, Bound::Unbounded));
         groups.next().map(|(id, _)| id)
+    }
+
+    /// Returns the share-partitions in which records wait for their copy in a dead-letter topic.
+    pub fn with_dead_letters(&self) -> &BTreeSet<(GroupId, TopicPartition)> {
+        &self.marked
     }
 
     pub fn group_count(&self) -> usize {
@@ -224,6 +231,7 @@ impl PersistentState {
                 self.drop_if_empty(&group);
             }
             Record::Share { group, record } => {
+                self.note_dead_letters(&group, &record);
                 let share = &mut self.groups.entry(group.clone()).or_default().share;
                 let state = share.get_or_insert_default();
                 self.weight -= state.weight();
@@ -284,6 +292,18 @@ impl PersistentState {
         };
         group.metadata = None;
         self.drop_if_empty(id);
+    }
+
+    fn note_dead_letters(&mut self, group: &GroupId, record: &ShareRecord) {
+        match record {
+            ShareRecord::Partition(id, Some(it)) if it.snapshot.has_dead_letters() => {
+                self.marked.insert((group.clone(), *id));
+            }
+            ShareRecord::Partition(id, _) if !self.marked.is_empty() => {
+                self.marked.remove(&(group.clone(), *id));
+            }
+            _ => {}
+        }
     }
 
     fn drop_if_empty(&mut self, id: &GroupId) {

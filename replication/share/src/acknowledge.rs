@@ -59,12 +59,12 @@ pub(crate) fn validate(acks: &[Acknowledgement<'_>], limits: &Limits) -> Result<
 }
 
 /// Adds the changes for validated acknowledgements, and stops at the first that is refused.
-pub(crate) fn plan(
+pub(crate) fn plan<'a>(
     window: &Window,
-    (now, limits): (Monotonic, &Limits),
+    (now, limits): (Monotonic, &'a Limits),
     member: &str,
     acks: &[Acknowledgement<'_>],
-    changes: &mut Changes<'_>,
+    changes: &mut Changes<'a>,
 ) -> Result<(), AckError> {
     if acks.last().is_some_and(|it| it.last >= window.end().get()) {
         // As in Kafka, the error depends on whether any record is unfinished.
@@ -74,10 +74,11 @@ pub(crate) fn plan(
         });
     }
     let offset = |it| Offset::new(it).ok_or(AckError::Invalid);
+    let first = window.start();
     for ack in acks {
         let mut next = offset(ack.first)?;
         for same in ack.types.chunk_by(|left, right| left == right) {
-            let start = next.max(window.start());
+            let start = next.max(first);
             next = match ack.types {
                 [_] => offset(ack.last + 1)?,
                 _ => next.advance(u32::try_from(same.len()).map_err(|_| AckError::Invalid)?),
@@ -91,8 +92,8 @@ pub(crate) fn plan(
             }
             let change = match same[0] {
                 ACCEPT => Change::Accept,
-                RELEASE => Change::Release(limits.delivery_limit),
-                REJECT => Change::Reject,
+                RELEASE => Change::Release(limits),
+                REJECT => Change::Reject(limits),
                 RENEW => Change::Renew(now.after(limits.lock_duration)),
                 _ => Change::Skip,
             };

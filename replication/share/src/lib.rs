@@ -12,6 +12,9 @@
 //!           or the end of a session
 //! ```
 //!
+//! If the group has a dead-letter topic, a record that is rejected or reaches the delivery limit
+//! is a [`DeadLetter`] until the caller has copied it there.
+//!
 //! The caller sends its [`Open`] and [`Store`] calls to the coordinator, which keeps the latest
 //! [`Snapshot`]. docs/decisions/0049-share-groups.md lists the rules, to which comments refer as W1
 //! to W8 and D1 to D10.
@@ -19,6 +22,7 @@
 mod acknowledge;
 mod acquire;
 mod call;
+mod dead_letter;
 pub mod mutants;
 mod partition;
 mod snapshot;
@@ -27,6 +31,7 @@ mod window;
 pub use acknowledge::{AckError, Acknowledgement, are_well_formed};
 pub use acquire::{AcquireMode, Acquired, Batch, Delivery, Read, Want};
 pub use call::{Open, Opened, Refusal, Store, Token};
+pub use dead_letter::{Cause, DeadLetter, Fate};
 pub use partition::{Outcome, STORE_WAIT_MAX, SharePartition, Ticket};
 pub use snapshot::{Snapshot, UNFINISHED_MAX};
 pub use window::{Counts, Limits, Member, RECORD_BYTES};

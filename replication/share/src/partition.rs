@@ -7,6 +7,7 @@ use types::{LeaderEpoch, Monotonic, Offset, OffsetRange};
 use crate::acknowledge::{self, AckError, Acknowledgement};
 use crate::acquire::{self, Acquired, Plan, Read, Want};
 use crate::call::{Open, Opened, Refusal, Store, Token};
+use crate::dead_letter::{DeadLetter, Fate};
 use crate::mutants::{self, Mutant};
 use crate::snapshot::length;
 use crate::window::{Change, Changes, Counts, Limits, Lock, Run, Window};
@@ -267,7 +268,7 @@ impl SharePartition {
 
     /// Releases a member's records as a failed attempt (W7).
     pub fn end_session(&mut self, now: Monotonic, limits: &Limits, member: &str) {
-        let change = Change::Release(limits.delivery_limit);
+        let change = Change::Release(limits);
         self.unlock(now, change, |it| *it.member == *member);
     }
 
@@ -287,7 +288,7 @@ impl SharePartition {
         if Some(opened) <= self.closed {
             self.unlock(now, Change::Unlock, is_own);
         } else if self.locks().any(|it| is_own(it.1)) {
-            self.unlock(now, Change::Close(limits.delivery_limit), is_own);
+            self.unlock(now, Change::Close(limits), is_own);
             self.closed = Some(now);
         }
     }
@@ -306,7 +307,7 @@ impl SharePartition {
 
     /// Ends the locks whose deadlines have been reached.
     pub fn expire(&mut self, now: Monotonic, limits: &Limits) {
-        let change = Change::Expire(limits.delivery_limit);
+        let change = Change::Expire(limits);
         self.unlock(now, change, |it| it.deadline <= now);
     }
 
@@ -347,6 +348,33 @@ impl SharePartition {
         }
     }
 
+    pub fn has_dead_letters(&self) -> bool {
+        self.window().is_some_and(Window::has_marks)
+    }
+
+    /// Returns the marked records in ascending order.
+    pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
+        self.window().into_iter().flat_map(Window::dead_letters)
+    }
+
+    /// Returns the ticket that must be stored before the present dead letters are copied. That
+    /// Store also shows that no reset has discarded them.
+    pub fn begin_copy(&mut self, now: Monotonic) -> Ticket {
+        self.note_change(now)
+    }
+
+    /// Finishes dead letters, whose offsets must ascend, unless the window that had them at
+    /// [`Self::begin_copy`] is gone.
+    pub fn finish_copy(&mut self, now: Monotonic, ticket: Ticket, fates: &[(Offset, Fate)]) {
+        let change = |&(start, fate): &(Offset, Fate)| {
+            let end = start.advance(1);
+            (OffsetRange { start, end }, Change::Settle(fate))
+        };
+        if self.outcome(ticket) != Outcome::Lost {
+            self.apply(now, &fates.iter().map(change).collect::<Changes<'_>>());
+        }
+    }
+
     /// Returns the time at which [`Self::expire`] must be called next.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.locks().map(|it| it.1.deadline).min()
@@ -356,9 +384,10 @@ impl SharePartition {
         self.state.is_some()
     }
 
-    /// Returns whether dropping this would lose neither a lock nor a change.
+    /// Returns whether dropping this would lose neither a lock nor a change, nor delay a copy.
     pub fn is_idle(&self) -> bool {
-        !self.is_open() || (self.stored == self.latest && self.locks().next().is_none())
+        let has_work = self.has_dead_letters() || self.locks().next().is_some();
+        !self.is_open() || (self.stored == self.latest && !has_work)
     }
 
     /// Returns for how long this must be kept after the latest request, even if it is idle.

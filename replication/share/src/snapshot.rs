@@ -5,6 +5,8 @@ use std::sync::Arc;
 use types::primitive::{Malformed, Reader, Writer};
 use types::{LeaderEpoch, Offset, OffsetRange};
 
+use crate::dead_letter::{ATTEMPTS, Cause};
+
 /// The maximum number of unfinished records, which bounds the size of a snapshot.
 pub const UNFINISHED_MAX: u32 = 10_000;
 
@@ -19,6 +21,7 @@ pub struct Snapshot {
     start: Offset,
     end: Offset,
     unfinished: u32,
+    has_dead_letters: bool,
 }
 
 impl Snapshot {
@@ -39,7 +42,7 @@ impl Snapshot {
         *self.bytes == AWAITING_MIRROR
     }
 
-    /// Encodes ascending runs, each with its number of failed attempts.
+    /// Encodes ascending runs, each with the byte that has its attempts and its mark.
     pub(crate) fn new(epoch: Option<LeaderEpoch>, end: Offset, runs: &[(OffsetRange, u8)]) -> Self {
         let mut writer = Writer::with_capacity(16 + 4 * runs.len());
         writer.int32(epoch.map_or(-1, LeaderEpoch::get));
@@ -62,6 +65,7 @@ impl Snapshot {
             start: runs.first().map_or(end, |it| it.0.start),
             end,
             unfinished,
+            has_dead_letters: runs.iter().any(|it| it.1 > ATTEMPTS),
         }
     }
 
@@ -105,12 +109,17 @@ impl Snapshot {
         self.unfinished
     }
 
+    /// Returns whether some of the unfinished records wait for their copy.
+    pub fn has_dead_letters(&self) -> bool {
+        self.has_dead_letters
+    }
+
     /// Returns the number of records that remain to be processed.
     pub fn lag(&self, high_watermark: Offset) -> u64 {
         high_watermark.since(self.end).unwrap_or(0) + u64::from(self.unfinished)
     }
 
-    /// Returns the unfinished runs, each with its number of failed attempts.
+    /// Returns the unfinished runs, each with the byte that has its attempts and its mark.
     pub fn runs(&self) -> Vec<(OffsetRange, u8)> {
         let mut reader = Reader::new(&self.bytes);
         let runs = read_header(&mut reader).and_then(|(_, end)| read_runs(&mut reader, end));
@@ -134,6 +143,9 @@ fn read_runs(reader: &mut Reader<'_>, end: Offset) -> Result<Vec<(OffsetRange, u
         let distance = u64::from(reader.varint()?) << 32 | u64::from(reader.varint()?);
         let count = reader.varint()?;
         let [failed] = reader.array()?;
+        if failed > ATTEMPTS && Cause::of(failed).is_none() {
+            return Err(reader.malformed("the cause of a dead letter"));
+        }
         let start = (previous.get().checked_add_unsigned(distance)).and_then(Offset::new);
         let fits = |it: &Offset| end.since(*it) >= Some(count.into());
         let Some(start) = start.filter(|it| fits(it) && (1..=room).contains(&count)) else {

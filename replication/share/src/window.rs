@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use types::{LeaderEpoch, Monotonic, Offset, OffsetRange};
 
+use crate::dead_letter::{ATTEMPTS, Cause, DeadLetter, Fate};
 use crate::mutants::{self, Mutant};
 use crate::snapshot::{Snapshot, UNFINISHED_MAX, length};
 
@@ -29,6 +30,7 @@ pub struct Limits {
     /// The number of unfinished records at which no new ones are acquired.
     pub locks_max: u32,
     pub may_renew: bool,
+    pub has_dead_letter_topic: bool,
 }
 
 /// Numbers of records, for metrics.
@@ -39,10 +41,12 @@ pub struct Counts {
     pub released: u64,
     pub rejected: u64,
     pub expired: u64,
-    /// Finished because they have reached the delivery limit.
+    /// Finished without a copy, at the delivery limit or after a mark.
     pub given_up: u64,
     /// Deleted from the log before they were finished.
     pub deleted: u64,
+    /// Committed to the dead-letter topic.
+    pub copied: u64,
 }
 
 impl AddAssign for Counts {
@@ -53,6 +57,7 @@ impl AddAssign for Counts {
         self.expired += other.expired;
         self.given_up += other.given_up;
         self.deleted += other.deleted;
+        self.copied += other.copied;
     }
 }
 
@@ -66,6 +71,7 @@ pub(crate) struct Lock {
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
     pub(crate) offsets: OffsetRange,
+    /// The failed attempts. A marked run has its deliveries and its [`Cause`] here instead.
     pub(crate) failed: u8,
     /// The closes after which the last attempt was repeated. They are not stored.
     pub(crate) closes: u8,
@@ -79,17 +85,18 @@ pub(crate) enum Change<'a> {
     /// Has the new deadline.
     Renew(Monotonic),
     Accept,
-    Reject,
+    Reject(&'a Limits),
     /// The offsets have no records that could be delivered.
     Skip,
     Delete,
-    /// Has the delivery limit, as have `Expire` and `Close`.
-    Release(u8),
-    Expire(u8),
+    Release(&'a Limits),
+    Expire(&'a Limits),
     /// A release of records that the application may not have seen.
-    Close(u8),
+    Close(&'a Limits),
     /// Ends a lock without a failed attempt.
     Unlock,
+    /// Finishes marked records.
+    Settle(Fate),
 }
 
 /// Ascending ranges that do not overlap, and what happens to each.
@@ -100,6 +107,7 @@ pub(crate) type Changes<'a> = Vec<(OffsetRange, Change<'a>)>;
 /// Invariants:
 /// 1. The runs ascend, and adjacent ones differ in their failed attempts, closes or lock.
 /// 2. `unfinished` is the number of their records, and at most [`UNFINISHED_MAX`].
+/// 3. A marked run has no lock, and `has_marks` says whether there is one.
 #[derive(Debug)]
 pub(crate) struct Window {
     pub(crate) epoch: Option<LeaderEpoch>,
@@ -110,6 +118,7 @@ pub(crate) struct Window {
     end: Offset,
     runs: Vec<Run>,
     unfinished: u32,
+    has_marks: bool,
 }
 
 impl Window {
@@ -127,6 +136,7 @@ impl Window {
             end: snapshot.end(),
             runs: snapshot.runs().into_iter().map(run).collect(),
             unfinished: snapshot.unfinished(),
+            has_marks: snapshot.has_dead_letters(),
         }
     }
 
@@ -147,8 +157,27 @@ impl Window {
         Snapshot::new(self.epoch, self.end, &runs)
     }
 
+    /// Returns the first offset that can still be delivered, or else the end.
     pub(crate) fn start(&self) -> Offset {
-        self.runs.first().map_or(self.end, |it| it.offsets.start)
+        let first = self.runs.iter().find(|it| !it.is_marked());
+        first.map_or(self.end, |it| it.offsets.start)
+    }
+
+    pub(crate) fn has_marks(&self) -> bool {
+        self.has_marks
+    }
+
+    pub(crate) fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
+        let marked = (self.runs.iter()).filter_map(|it| Some((it, Cause::of(it.failed)?)));
+        marked.flat_map(|(run, cause)| {
+            let offsets = (0..).map(|it| run.offsets.start.advance(it));
+            let offsets = offsets.take_while(|it| *it < run.offsets.end);
+            offsets.map(move |offset| DeadLetter {
+                offset,
+                cause,
+                delivery_count: run.failed & ATTEMPTS,
+            })
+        })
     }
 
     pub(crate) fn end(&self) -> Offset {
@@ -162,7 +191,9 @@ impl Window {
     /// Returns the readable parts of the runs that no member holds.
     pub(crate) fn available(&self) -> impl Iterator<Item = Run> {
         let from = self.readable_from;
-        let runs = (self.runs.iter()).filter(move |it| it.lock.is_none() && it.offsets.end > from);
+        let is_free =
+            move |it: &&Run| it.lock.is_none() && !it.is_marked() && it.offsets.end > from;
+        let runs = self.runs.iter().filter(is_free);
         runs.cloned().map(move |mut run| {
             run.offsets.start = run.offsets.start.max(from);
             run
@@ -220,10 +251,15 @@ impl Window {
                 rest.insert(run.clone()).offsets.start = split;
                 run.offsets.end = split;
             }
-            if change.is_none_or(|it| run.change(it, counts)) {
-                self.push(run);
+            if let Some(change) = change {
+                if !run.change(change, counts) {
+                    continue;
+                }
+                self.has_marks |= run.is_marked();
             }
+            self.push(run);
         }
+        self.has_marks = self.has_marks && self.runs.iter().any(Run::is_marked);
         self.runs.shrink_to_fit();
         let unfinished: u64 = self.runs.iter().map(|it| length(it.offsets)).sum();
         self.unfinished = u32::try_from(unfinished).unwrap_or(u32::MAX);
@@ -245,6 +281,10 @@ impl Window {
 }
 
 impl Run {
+    fn is_marked(&self) -> bool {
+        self.failed > ATTEMPTS
+    }
+
     /// Returns whether the run is still unfinished (W2). Every record that is rejected or given up
     /// passes through here.
     fn change(&mut self, change: Change<'_>, counts: &mut Counts) -> bool {
@@ -261,26 +301,29 @@ impl Run {
                 lock.deadline = deadline;
                 return true;
             }
-            Change::Release(limit) | Change::Expire(limit) => {
+            Change::Release(limits) | Change::Expire(limits) => {
                 match change {
                     Change::Release(_) => counts.released += count,
                     _ => counts.expired += count,
                 }
-                (self.failed, self.lock) = (self.failed.saturating_add(1), None);
-                if self.failed < limit {
+                self.lock = None;
+                if self.has_attempts_left(limits) {
+                    self.failed += 1;
+                    return true;
+                } else if self.mark(Cause::DeliveryLimit, limits) {
                     return true;
                 }
                 counts.given_up += count;
             }
-            Change::Close(limit) => {
+            Change::Close(limits) => {
                 counts.released += count;
                 self.lock = None;
-                if self.failed.saturating_add(1) < limit {
+                if self.has_attempts_left(limits) {
                     self.failed += 1;
                 } else {
                     self.closes += 1;
                 }
-                if self.closes < CLOSES_MAX {
+                if self.closes < CLOSES_MAX || self.mark(Cause::DeliveryLimit, limits) {
                     return true;
                 }
                 counts.given_up += count;
@@ -290,11 +333,35 @@ impl Run {
                 self.lock = None;
                 return true;
             }
-            Change::Reject => counts.rejected += count,
+            Change::Reject(limits) => {
+                counts.rejected += count;
+                return self.mark(Cause::Rejected, limits);
+            }
             Change::Accept => counts.accepted += count,
+            // Its headers still reach the dead-letter topic.
+            Change::Delete if self.is_marked() => return true,
             Change::Delete => counts.deleted += count,
             Change::Skip => {}
+            Change::Settle(_) if !self.is_marked() => return true,
+            Change::Settle(Fate::Copied) => counts.copied += count,
+            Change::Settle(Fate::CopiedEmpty) => {
+                counts.copied += count;
+                counts.deleted += count;
+            }
+            Change::Settle(Fate::GivenUp) => counts.given_up += count,
         }
         false
+    }
+
+    /// Returns whether another attempt may follow the present one.
+    fn has_attempts_left(&self, limits: &Limits) -> bool {
+        self.failed + 1 < limits.delivery_limit.min(ATTEMPTS)
+    }
+
+    /// Ends the run's last attempt with a mark. Returns `false` if the group keeps no dead letters.
+    fn mark(&mut self, cause: Cause, limits: &Limits) -> bool {
+        self.failed = cause.with_attempts(self.failed + 1);
+        (self.closes, self.lock) = (0, None);
+        limits.has_dead_letter_topic
     }
 }

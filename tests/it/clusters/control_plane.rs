@@ -265,7 +265,7 @@ fn a_second_drain_keeps_the_replication_factor_and_a_broker_that_is_down_stays_d
 fn a_recreated_topic_has_higher_leader_epochs_after_a_restart_of_all_nodes() {
     let mut nodes = Nodes::start("control-epochs", 3);
     nodes.await_health();
-    assert_eq!(json_of(&nodes, "cluster upgrade")["level"], 9);
+    assert_eq!(json_of(&nodes, "cluster upgrade")["level"], 10);
     let mut client = caller(&nodes, 1);
     client.call(&creation("t", &[1, 2, 3]), 7);
     nodes.run_ok("topic reassign t --brokers 2,3 --replication 2", b"");

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use types::ErrorCode;
 use wire::messages as m;
-use wire::messages::share_acknowledge::{ACCEPT, RELEASE};
+use wire::messages::share_acknowledge::{ACCEPT, REJECT, RELEASE};
 
 use crate::support::Caller;
 use crate::support::nodes::Nodes;
@@ -143,4 +143,30 @@ fn a_new_group_skips_nothing_if_the_leader_changes_while_the_coordinator_is_down
     nodes.await_log(coordinator, " ready");
     await_offsets(&addresses, (1, 2));
     assert_eq!(Worker::new(&addresses, "b").take(2), [(1, 1), (2, 1)]);
+}
+
+#[test]
+fn a_new_leader_copies_the_dead_letters_without_a_worker() {
+    let (mut nodes, addresses, [leader, ..]) = cluster("queue-dead-letters", 3, &[]);
+    let configs =
+        "errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true";
+    nodes.run_ok(&format!("config set --group {GROUP} {configs}"), b"");
+    produce(&addresses, 2);
+    create_group(&addresses, GROUP, 1);
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(2), [(0, 1), (1, 1)]);
+    assert_eq!(
+        worker.acknowledge(&[(0, REJECT), (1, ACCEPT)]),
+        ErrorCode::None
+    );
+    await_offsets(&addresses, (0, 1));
+
+    nodes.kill(leader);
+    nodes.spawn(leader, &[ONE_COORDINATOR.to_owned()]);
+    nodes.await_log(leader, " ready");
+    nodes.await_health();
+    let creates = "errors.deadletterqueue.auto.create.topics.enable=true";
+    nodes.run_ok(&format!("config set --brokers {creates}"), b"");
+    await_offsets(&addresses, (2, 0));
+    assert_eq!(nodes.run_ok("consume dlq.jobs -e", b""), "job\n");
 }

@@ -203,6 +203,8 @@ const QUEUES_MUTANTS: &[Mutant] = &[
     Mutant::Serving(Serving::AbortedDelivered),
     Mutant::Serving(Serving::AcquiredBeyondResponse),
     Mutant::Serving(Serving::AssignedBeforeStart),
+    Mutant::Serving(Serving::FinishedBeforeCopy),
+    Mutant::Serving(Serving::CopyAcknowledgedEarly),
 ];
 
 /// The mutants that only mirror runs catch.

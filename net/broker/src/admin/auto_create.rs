@@ -1,4 +1,4 @@
-//! Creates the topics that a Metadata or FindCoordinator request needs.
+//! Creates the topics that a Metadata or FindCoordinator request, or a dead letter, needs.
 //!
 //! All topics share one short timeout, because the client retries anyway and its other requests are
 //! queued behind this one.
@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use config::dead_letters::NEW_TOPIC_CONFIGS;
 use config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal};
 use types::limits::REQUEST_PARTITIONS_MAX;
 use types::{CollectMap, ErrorCode};
@@ -34,7 +35,16 @@ pub(crate) async fn create(
     controller: &ControllerClient,
     names: &[&str],
 ) -> Failures {
-    create_as(shard, controller, None, names).await
+    create_as(shard, controller, None, names, &[]).await
+}
+
+/// Creates a dead-letter topic on the node's own behalf, as [`create_as`] does.
+pub(crate) async fn create_for_dead_letters(
+    shard: &Shard,
+    controller: &ControllerClient,
+    name: &str,
+) -> Failures {
+    create_as(shard, controller, None, &[name], NEW_TOPIC_CONFIGS).await
 }
 
 /// Creates the topics that a client has asked for and may create, as [`create_as`] does. The caller
@@ -52,20 +62,21 @@ pub(crate) async fn create_for(
         let failure = |&name: &&str| (name.to_owned(), (ErrorCode::LeaderNotAvailable, None));
         return names.iter().map(failure).collect_map();
     };
-    let failures = create_as(context.shard, controller, Some(context), names).await;
+    let failures = create_as(context.shard, controller, Some(context), names, &[]).await;
     if (failures.values()).all(|it| it.0 != ErrorCode::LeaderNotAvailable) {
         change.finish(ErrorCode::None.code());
     }
     failures
 }
 
-/// Creates topics with the default settings. It is not a failure if a concurrent request has
+/// Creates topics with only these configs. It is not a failure if a concurrent request has
 /// already created a topic. A controller on another node checks the ACLs of `client` again.
 async fn create_as(
     shard: &Shard,
     controller: &ControllerClient,
     client: Option<&RequestContext<'_>>,
     names: &[&str],
+    configs: &[(&str, &str)],
 ) -> Failures {
     let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
     let (internal, others): (Vec<&str>, Vec<&str>) =
@@ -76,7 +87,10 @@ async fn create_as(
     let mut failures = Failures::new();
     for names in internal.chunks(1).chain(others.chunks(request_topics_max)) {
         let body = create_topics::Request {
-            topics: names.iter().map(|name| new_topic(shard, name)).collect(),
+            topics: names
+                .iter()
+                .map(|name| new_topic(shard, name, configs))
+                .collect(),
             timeout_ms: TIMEOUT_MS.into(),
             ..Default::default()
         };
@@ -110,7 +124,7 @@ async fn create_as(
     failures
 }
 
-fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
+fn new_topic(shard: &Shard, name: &str, configs: &[(&str, &str)]) -> create_topics::Topic {
     if is_internal(name) {
         return new_internal_topic(shard, name);
     }
@@ -119,7 +133,14 @@ fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
         num_partitions: -1,
         replication_factor: -1,
         assignments: Vec::new(),
-        configs: Vec::new(),
+        configs: configs.iter().map(owned).collect(),
+    }
+}
+
+fn owned(&(name, value): &(&str, &str)) -> create_topics::Config {
+    create_topics::Config {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
     }
 }
 
@@ -136,10 +157,6 @@ const INTERNAL_TOPIC_CONFIGS: &[(&str, &str)] = &[
 
 fn new_internal_topic(shard: &Shard, name: &str) -> create_topics::Topic {
     let config = &shard.config;
-    let owned = |&(name, value): &(&str, &str)| create_topics::Config {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-    };
     let (partitions, replicas) = if name == OFFSETS_TOPIC {
         (config.offsets_partitions, config.offsets_replication_factor)
     } else {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use config::dead_letters::TOPIC_NAME;
 use config::{SHARE_PREFIX, other_broker_config_name};
 use controller::image::{
-    LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE,
+    LEVEL_DEAD_LETTERS, LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE,
 };
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource};
 use controller::{DecideError, Reply as Controlled, Request as Control};
@@ -18,6 +19,7 @@ use wire::messages::incremental_alter_configs::{
 use wire::messages::{alter_configs as replace, incremental_alter_configs as edit};
 
 use super::configs::{authorize, parse_resource};
+use super::dead_letters;
 use crate::api::{
     Access, Failure, HandlerResult, RequestContext, code_and_message, decode, error_text, merge,
     on, op, outcome, repeated, respond,
@@ -243,6 +245,11 @@ async fn execute(
             let text = "promoting a mirror needs ClusterAction on the cluster".to_owned();
             *plan = Err((code, text));
         }
+        if let Ok(alteration) = plan
+            && let Err(failure) = dead_letters::authorize(context, alteration)
+        {
+            *plan = Err(failure);
+        }
         if !validate_only
             && let Some(level) = plan.as_ref().ok().and_then(needed_level)
             && (level != LEVEL_TIERS || context.shard.config.remote.is_enabled)
@@ -297,7 +304,9 @@ fn needed_level(alteration: &ConfigAlteration) -> Option<u16> {
         ConfigChanges::Replace(all) => all.iter().any(|it| it.0.starts_with(SHARE_PREFIX)),
         ConfigChanges::Edit(all) => all.iter().any(|it| it.0.starts_with(SHARE_PREFIX)),
     };
+    let names_topic = |name: &str, value: &str| name == TOPIC_NAME && !value.trim().is_empty();
     match alteration.resource {
+        ConfigResource::Group(_) if sets_any(alteration, names_topic) => Some(LEVEL_DEAD_LETTERS),
         ConfigResource::Group(_) if is_for_shares => Some(LEVEL_SHARE_GROUPS),
         ConfigResource::Group(_) => Some(LEVEL_TRANSACTIONS),
         ConfigResource::Topic(_) if sets_any(alteration, enables_tiering) => Some(LEVEL_TIERS),

@@ -4,6 +4,7 @@ pub(crate) mod auto_create;
 mod clients;
 mod config_changes;
 mod configs;
+mod dead_letters;
 mod log_dirs;
 mod loggers;
 mod mutations;

@@ -1,12 +1,13 @@
 //! Feature levels, and the UpdateFeatures handler.
 //!
 //! A Kafka feature is advertised only if this broker provides everything that its level implies,
-//! and only at that single level. A cluster also has [`LEVEL_FEATURE`], its metadata level, which
+//! and only at that single level. The exception is `share.version`, which follows the metadata
+//! level. A cluster also has [`LEVEL_FEATURE`], its metadata level, which
 //! rises after an upgrade, on first use (see `levels`) or at an operator's request.
 
 use std::collections::BTreeMap;
 
-use controller::image::{LEVEL_CLUSTER, LEVEL_FEATURE, LEVEL_NEWEST};
+use controller::image::{LEVEL_CLUSTER, LEVEL_DEAD_LETTERS, LEVEL_FEATURE, LEVEL_NEWEST};
 use server::Request;
 use types::{CollectMap, ErrorCode, Monotonic};
 use wire::messages::api_versions::{FinalizedFeature, SupportedFeature};
@@ -24,7 +25,12 @@ use crate::shard::Shard;
 /// The first version of UpdateFeatures whose response has no per-feature results.
 const NO_RESULTS_VERSION: i16 = 2;
 
-/// A feature and its only supported level.
+const SHARE_FEATURE: &str = "share.version";
+
+/// The level of [`SHARE_FEATURE`] without dead-letter topics.
+const SHARE_LEVEL_MIN: i16 = 1;
+
+/// A feature and its highest level.
 struct Feature {
     name: &'static str,
     level: i16,
@@ -45,14 +51,32 @@ const FEATURES: &[Feature] = &[
         level: 1,
     },
     Feature {
-        name: "share.version",
-        level: 1,
+        name: SHARE_FEATURE,
+        level: 2,
     },
     Feature {
         name: "transaction.version",
         level: 2,
     },
 ];
+
+impl Feature {
+    fn level_min(&self) -> i16 {
+        if self.name == SHARE_FEATURE {
+            SHARE_LEVEL_MIN
+        } else {
+            self.level
+        }
+    }
+
+    fn finalized(&self, shard: &Shard) -> i16 {
+        if shard.image().level() < LEVEL_DEAD_LETTERS {
+            self.level_min()
+        } else {
+            self.level
+        }
+    }
+}
 
 /// A standalone node advertises its metadata level only while there is a higher one to raise it to.
 fn has_level_feature(shard: &Shard) -> bool {
@@ -64,7 +88,7 @@ fn has_level_feature(shard: &Shard) -> bool {
 pub(crate) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
     let supported = FEATURES.iter().map(|feature| SupportedFeature {
         name: feature.name.to_owned(),
-        min_version: feature.level,
+        min_version: feature.level_min(),
         max_version: feature.level,
     });
     let level = has_level_feature(shard).then(|| SupportedFeature {
@@ -83,7 +107,10 @@ pub(crate) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
 pub(crate) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
     let level =
         has_level_feature(shard).then(|| (LEVEL_FEATURE, shard.image().level().cast_signed()));
-    let features = FEATURES.iter().map(|it| (it.name, it.level)).chain(level);
+    let features = FEATURES
+        .iter()
+        .map(|it| (it.name, it.finalized(shard)))
+        .chain(level);
     let finalized = features.map(|(name, level)| FinalizedFeature {
         name: name.to_owned(),
         max_version_level: level,
@@ -92,8 +119,8 @@ pub(crate) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
     finalized.collect()
 }
 
-/// Raises the metadata level. Other features accept only their current level. One error fails all
-/// updates.
+/// Raises the metadata level, directly or through `share.version`. Other features accept only their
+/// current level. One error fails all updates.
 pub(crate) async fn update_features(
     context: &RequestContext<'_>,
     controller: &ControllerClient,
@@ -143,13 +170,18 @@ pub(super) async fn update_all(
     for update in by_feature.values() {
         check(shard, update).map_err(|reason| invalid(update, &reason))?;
     }
-    let Some(update) = by_feature.get(LEVEL_FEATURE) else {
+    let of_shares = by_feature.get(SHARE_FEATURE).filter(|it| {
+        it.max_version_level > SHARE_LEVEL_MIN && shard.image().level() < LEVEL_DEAD_LETTERS
+    });
+    let of_shares = of_shares.map(|it| (it, LEVEL_DEAD_LETTERS.cast_signed()));
+    let own = (by_feature.get(LEVEL_FEATURE)).map(|it| (it, it.max_version_level));
+    let Some((update, level)) = own.into_iter().chain(of_shares).max_by_key(|it| it.1) else {
         return Ok(());
     };
     let voters = check_voters(shard, controller).await;
     voters.map_err(|reason| invalid(update, &reason))?;
     let raise = controller::Request::UpdateFeatures {
-        level: update.max_version_level,
+        level,
         mode: mode(body.validate_only),
     };
     match controller.execute(raise, deadline).await {
@@ -229,9 +261,14 @@ fn check(shard: &Shard, update: &update::Update) -> Result<(), String> {
         return Ok(());
     }
     match FEATURES.iter().find(|feature| feature.name == name) {
-        Some(feature) if feature.level == level => Ok(()),
-        Some(Feature { level, .. }) => Err(format!(
-            "Local controller {node} only supports versions {level}-{level}"
+        Some(it) if (it.finalized(shard)..=it.level).contains(&level) => Ok(()),
+        Some(it) if level == it.level_min() => {
+            Err("It follows the metadata level, which cannot be lowered.".to_owned())
+        }
+        Some(it) => Err(format!(
+            "Local controller {node} only supports versions {}-{}",
+            it.level_min(),
+            it.level
         )),
         None if level == 0 => Err(format!("Feature {name} not found.")),
         None if name == "streams.version" => Err("Streams groups are not supported.".to_owned()),

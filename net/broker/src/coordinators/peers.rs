@@ -21,13 +21,14 @@ use crate::shard::Shard;
 const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The kind of a call. Confirmations wait for markers, so they must not use up the lane that
-/// markers need. Nor must starts, which can wait for the object store, delay Stores.
+/// markers need. Nor must starts and dead letters, which wait for other partitions, delay Stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallKind {
     Coordinator,
     Markers,
     Shares,
     Starts,
+    DeadLetters,
 }
 
 type Link = (NodeId, Purpose);
@@ -69,7 +70,7 @@ impl Peers {
             CallKind::Coordinator => (Purpose::Transactions, Lane::First),
             CallKind::Markers => (Purpose::Transactions, Lane::Second),
             CallKind::Shares => (Purpose::Shares, Lane::First),
-            CallKind::Starts => (Purpose::Shares, Lane::Second),
+            CallKind::Starts | CallKind::DeadLetters => (Purpose::Shares, Lane::Second),
         };
         let to = (node, purpose);
         let used = Cell::new(Weak::new());

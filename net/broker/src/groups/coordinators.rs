@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use config::{NodeConfig, consumer_settings};
 use coordinator::{
-    CatalogChange, GroupError, List, Listed, Request, Response, Settings, TopicsDeleted,
+    CatalogChange, GroupError, GroupId, List, Listed, Request, Response, Settings, TopicsDeleted,
 };
 use runtime::Receiver;
-use types::{ByteCount, PartitionIndex};
+use types::{ByteCount, PartitionIndex, TopicPartition};
 
 use super::catalog::ImageCatalog;
 use super::delivery::Deliveries;
@@ -109,6 +109,17 @@ impl Coordinators {
         let mut all = Selection::new(size_max);
         for driver in self.drivers.all() {
             driver.committed(&mut all).await;
+        }
+        all
+    }
+
+    /// Returns the share-partitions in which records wait for their copy in a dead-letter topic.
+    pub(crate) fn with_dead_letters(&self) -> Vec<(GroupId, TopicPartition)> {
+        let mut all = Vec::new();
+        for driver in self.drivers.all() {
+            if let Some(coordinator) = driver.machine() {
+                all.extend(coordinator.persistent().with_dead_letters().iter().cloned());
+            }
         }
         all
     }

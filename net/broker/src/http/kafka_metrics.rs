@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use crate::groups::{GroupLag, by_group};
 use crate::metrics::{
-    Exposition, Family, Kind, LedCounts, NodeReport, PartitionReport, ShardReport, by_partition,
-    by_topic, each_partition, page_size_max, traffic,
+    Exposition, Family, GroupCounts, Kind, LedCounts, NodeReport, PartitionReport, ShardReport,
+    by_partition, by_topic, each_partition, page_size_max, traffic,
 };
+use crate::share::counts_by_group;
 
 macro_rules! aliases {
     ($($row:ident = $name:literal, $kind:ident, [$($label:literal),*], $help:literal;)+) => {
@@ -68,6 +69,12 @@ aliases! {
         "Records in the partition that the consumer group has not consumed, including deleted ones, under Kafka Lag Exporter's name.";
     LAG_SECONDS = "kafka_consumergroup_group_lag_seconds", Gauge, ["group", "topic", "partition"],
         "Age of the first record that the consumer group has not consumed yet.";
+    DEAD_LETTERS = "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_total", Counter, ["group"],
+        "Records that were copied to the share group's dead-letter topic.";
+    DEAD_LETTER_WRITES = "kafka_server_sharegroupmetrics_deadletterqueuetotalproducerequests_total", Counter,
+        ["group"], "Batches that were sent to the share group's dead-letter topic.";
+    DEAD_LETTER_FAILURES = "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total", Counter,
+        ["group"], "Batches that were sent to the share group's dead-letter topic, and have failed.";
 }
 
 /// Renders `/metrics/kafka`.
@@ -126,7 +133,21 @@ pub(super) async fn render_as_kafka(
         Some(it.age?.as_secs_f64())
     })
     .await;
+    dead_letters(&mut page, reports);
     page.finish()
+}
+
+fn dead_letters(page: &mut Exposition, reports: &[ShardReport]) {
+    let groups = counts_by_group(reports);
+    let mut write = |family, value: fn(&GroupCounts) -> u64| {
+        let mut samples = page.family(family);
+        for (group, counts) in groups.iter().filter(|it| it.1.writes > 0) {
+            samples.add(&[group], value(counts));
+        }
+    };
+    write(&DEAD_LETTERS, |it| it.records.copied);
+    write(&DEAD_LETTER_WRITES, |it| it.writes);
+    write(&DEAD_LETTER_FAILURES, |it| it.failed_writes);
 }
 
 /// A metric family, and the function that gets its value for a partition.

@@ -18,6 +18,7 @@ pub(crate) use process::PROCESS_METRICS;
 pub(crate) use process::{write_disk_metrics, write_omissions, write_process_metrics};
 pub use report::ShardReport;
 pub(crate) use report::{
-    ClusterReport, LedCounts, MemoryReport, NodeReport, PartitionFault, PartitionReport,
-    PoolReport, RejectionReport, ReplicaCounts, Reports, ShareReport, TierReport, TieringReport,
+    ClusterReport, GroupCounts, LedCounts, MemoryReport, NodeReport, PartitionFault,
+    PartitionReport, PoolReport, RejectionReport, ReplicaCounts, Reports, ShareReport, TierReport,
+    TieringReport,
 };

@@ -115,8 +115,19 @@ pub(crate) struct ShareReport {
     pub(crate) sessions: usize,
     /// The group, topic, partition and number of locked records of each share-partition.
     pub(crate) locked: Vec<(GroupId, String, PartitionIndex, u32)>,
-    pub(crate) counts: Vec<(GroupId, share::Counts)>,
+    /// The same for the dead letters of each share-partition that cannot copy them all.
+    pub(crate) blocked: Vec<(GroupId, String, PartitionIndex, u32)>,
+    pub(crate) counts: Vec<(GroupId, GroupCounts)>,
     pub(crate) store_times: Latencies,
+}
+
+/// The counters of one share group.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct GroupCounts {
+    pub(crate) records: share::Counts,
+    /// The batches that were sent to the dead-letter topic, including those that have failed.
+    pub(crate) writes: u64,
+    pub(crate) failed_writes: u64,
 }
 
 /// The tiered storage of one shard.

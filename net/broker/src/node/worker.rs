@@ -110,9 +110,9 @@ impl Worker {
     /// Periodically enforces the retention limits in a store. Never returns.
     async fn run_retention(self: Rc<Self>, store: ShardStore) {
         loop {
-            keep_time(&self.shard);
+            keep_time(&self.shard, &self.services);
             let interval = runtime::sleep(self.shard.config.retention_interval);
-            runtime::race(interval, until_full(&self.shard)).await;
+            runtime::race(interval, until_full(&self.shard, &self.services)).await;
             let mut partitions = self.shard.walk();
             while let Some(partition) = partitions.next().await {
                 if log_in(&store, &partition).is_none() {
@@ -479,10 +479,10 @@ async fn watch_space(shard: Rc<Shard>, store: ShardStore) {
 
 /// Pauses briefly and then waits until a disk is full, so that a lowered retention limit
 /// frees space promptly.
-async fn until_full(shard: &Shard) {
+async fn until_full(shard: &Shard, services: &Services) {
     loop {
         runtime::sleep(ROUND_PAUSE).await;
-        keep_time(shard);
+        keep_time(shard, services);
         // Directories may share a file system, so any full one is a reason.
         if shard.health().has_full_disk() {
             return;
@@ -492,10 +492,11 @@ async fn until_full(shard: &Shard) {
 
 /// Does what is due every few seconds. It shares the timers of retention, so that an idle shard
 /// wakes no more often.
-fn keep_time(shard: &Shard) {
+fn keep_time(shard: &Shard, services: &Services) {
     // A jump of the clock is noticed, and logged, only when the clock is read.
     runtime::time_bounds();
     shard.events.expire();
+    services.shares.resume_dead_letters();
 }
 
 fn log_in(store: &ShardStore, partition: &Partition) -> Option<Rc<Log>> {

@@ -133,6 +133,12 @@ impl Buffer {
         self.offsets.start <= offset && offset < self.offsets.end
     }
 
+    /// Returns each batch with its offsets.
+    pub(super) fn into_batches(self) -> Vec<(OffsetRange, Bytes)> {
+        let offsets = self.batches.into_iter().map(|it| it.offsets);
+        offsets.zip(self.contents).collect()
+    }
+
     pub(super) fn memory(&self) -> usize {
         let entry = size_of::<share::Batch>() + size_of::<Bytes>();
         self.batches.iter().map(|it| it.size + entry).sum()

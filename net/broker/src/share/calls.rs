@@ -163,6 +163,12 @@ impl peer::Service for Shares {
             calls::FindStarts::KIND => {
                 serve_call(&body, version, async |it| Some(self.find_starts(&it).await)).await
             }
+            calls::AppendDeadLetters::KIND => {
+                serve_call(&body, version, async |it| self.append_here(it).await).await
+            }
+            calls::Resume::KIND => {
+                serve_call(&body, version, async |it| Some(self.resume_here(it).await)).await
+            }
             _ => serve_call(&body, version, async |_: calls::Open| None).await,
         };
         vec![Chunk::Memory(response)]

@@ -4,12 +4,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinator::GroupId;
 use runtime::{Either, Queue, race};
 use share::{Refusal, Ticket};
-use types::{ErrorCode, Monotonic, Offset};
+use types::{ErrorCode, Monotonic, Offset, TopicPartition};
 
-use super::led::Led;
-use super::memory::Account;
+use super::copier;
+use super::led::{Led, leader};
+use super::memory::{Account, Allowance};
 use super::service::Shares;
 use super::start::{Proposal, look_up};
 use crate::partition::{PartitionOp, PartitionOpResult};
@@ -24,9 +26,25 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// The time for which fetches get the coordinator's refusal before it is asked again.
 const REFUSAL_TIME: Duration = Duration::from_millis(250);
 
+/// Finds or starts a share-partition. Returns `None` if the pool is full.
+pub(super) fn find_or_start(
+    shares: &Rc<Shares>,
+    group: &GroupId,
+    id: TopicPartition,
+    memory: &Allowance,
+) -> Result<Option<Rc<Led>>, ErrorCode> {
+    let (partition, epoch) = leader(&shares.shard, id)?;
+    let found = shares.find(group, id);
+    let found = found.filter(|it| it.epoch == epoch && Rc::ptr_eq(&it.partition, &partition));
+    Ok(found.or_else(|| {
+        let new = Led::new(&shares.shard, group, (partition, epoch), memory);
+        new.map(Rc::new).inspect(|new| start(shares, new))
+    }))
+}
+
 /// Adds a share-partition to its shard, until it is idle or its leader epoch ends. It replaces that
 /// of an earlier epoch.
-pub(super) fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
+fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
     let key = (led.group.clone(), led.partition.id());
     shares.led.borrow_mut().insert(key.clone(), Rc::clone(led));
     let (this, led) = (Rc::clone(shares), Rc::clone(led));
@@ -56,7 +74,7 @@ pub(super) fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
 
 /// Reacts to changes, new records and deadlines. Returns once the share-partition is idle, or its
 /// log is offline.
-async fn watch(shares: &Shares, led: &Led) {
+async fn watch(shares: &Rc<Shares>, led: &Rc<Led>) {
     while led.partition.is_online() {
         let (changed, progress) = (
             led.changed.changed(),
@@ -70,6 +88,9 @@ async fn watch(shares: &Shares, led: &Led) {
         ];
         led.charge_records();
         shares.count(led, now);
+        if led.machine.borrow().has_dead_letters() {
+            copier::start(shares, led);
+        }
         let has_waiters = led.readers.borrow_mut().has_waiters();
         let idle_time_max = led.machine.borrow().idle_time_max();
         if now.since(led.used.get()) >= idle_time_max {

@@ -57,6 +57,10 @@ pub(super) struct Led {
     pub(super) next_wake: Cell<Monotonic>,
     /// The error for all further requests, once the driver has ended.
     pub(super) end: Cell<Option<ErrorCode>>,
+    /// Whether a task copies the dead letters.
+    pub(super) is_copying: Cell<bool>,
+    /// Whether some of them could not be copied at their last attempt.
+    pub(super) is_blocked: Cell<bool>,
     /// Charges the group, and the user whose fetch came first.
     pub(super) memory: Allowance,
     /// Oldest first.
@@ -87,6 +91,8 @@ impl Led {
             used: Cell::new(runtime::now()),
             next_wake: Cell::new(Monotonic::ZERO),
             end: Cell::new(None),
+            is_copying: Cell::new(false),
+            is_blocked: Cell::new(false),
             memory: memory.clone(),
             buffers: RefCell::default(),
             records: memory.empty_charge(Account::Records),

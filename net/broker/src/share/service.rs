@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use config::Pool;
 use coordinator::GroupId;
-use runtime::{LogRateLimiter, Queue, Sender};
+use runtime::{LogRateLimiter, Queue, Semaphore, Sender};
 use share::Counts;
 use types::{
     BrokerEpoch, ByteCount, Latencies, Monotonic, NodeId, PartitionIndex, ShardId, TopicId,
@@ -20,10 +20,15 @@ use super::memory::Memory;
 use super::sessions::{End, Handle, Sessions, connection_of};
 use crate::coordinators::Peers;
 use crate::groups::Coordinators;
+use crate::metrics::GroupCounts;
 use crate::shard::{Pending, Shard, Sharded, log_event};
 
 /// The number of groups whose records a shard counts. The one that has been idle longest is dropped.
 const COUNTED_GROUPS_MAX: usize = 1_000;
+
+/// The number of batches of dead letters that a shard builds or sends at a time, which bounds their
+/// memory.
+const COPIES_MAX: u64 = 16;
 
 /// The Stores of one group that leave in the same call, each with the sender for its code. There is
 /// at most one for each share-partition, so the pool limits their size.
@@ -43,7 +48,10 @@ pub(crate) struct Shares {
     /// The registration of the last leader that did not know the call that finds starts.
     pub(super) old_leader: Cell<Option<(NodeId, BrokerEpoch)>>,
     /// The counts of each group, and the time of their last change.
-    pub(super) counts: RefCell<BTreeMap<GroupId, (Counts, Monotonic)>>,
+    pub(super) counts: RefCell<BTreeMap<GroupId, (GroupCounts, Monotonic)>>,
+    pub(super) copies: Semaphore,
+    /// The time before which no leader is asked to resume its dead letters, or `None` during a call.
+    pub(super) next_resume: Cell<Option<Monotonic>>,
     pub(super) store_times: RefCell<Latencies>,
     pub(super) warnings: LogRateLimiter,
 }
@@ -69,6 +77,8 @@ impl Shares {
             starting: RefCell::default(),
             old_leader: Cell::new(None),
             counts: RefCell::default(),
+            copies: Semaphore::new(COPIES_MAX),
+            next_resume: Cell::new(Some(Monotonic::ZERO)),
             store_times: RefCell::default(),
             warnings: LogRateLimiter::default(),
         }
@@ -138,6 +148,15 @@ impl Shares {
             return;
         }
         self.log_archived(led, new);
+        self.update_counts(led, now, |it| it.records += new);
+    }
+
+    pub(super) fn update_counts(
+        &self,
+        led: &Led,
+        now: Monotonic,
+        add: impl FnOnce(&mut GroupCounts),
+    ) {
         let mut all = self.counts.borrow_mut();
         if all.len() >= COUNTED_GROUPS_MAX
             && !all.contains_key(&led.group)
@@ -145,15 +164,19 @@ impl Shares {
         {
             all.remove(&oldest);
         }
-        let empty = (Counts::default(), now);
+        let empty = (GroupCounts::default(), now);
         let (counts, changed) = all.entry(led.group.clone()).or_insert(empty);
-        *counts += new;
+        add(counts);
         *changed = now;
     }
 
     /// Logs the records that a group will not deliver again, although no member has finished them.
     fn log_archived(&self, led: &Led, new: Counts) {
-        let given_up = "they have reached share.delivery.count.limit";
+        let given_up = if led.is_copying.get() {
+            "their group no longer has a dead-letter topic, or they have passed through too many"
+        } else {
+            "they have reached share.delivery.count.limit"
+        };
         let deleted = "they were deleted from the log before they were finished";
         for (count, reason) in [(new.given_up, given_up), (new.deleted, deleted)] {
             if count > 0 {

@@ -10,7 +10,7 @@ use types::{ErrorCode, Monotonic, Offset, TopicPartition};
 
 use super::buffer::{Buffer, READ_SIZE};
 use super::driver;
-use super::led::{Led, isolation_of, leader};
+use super::led::{Led, isolation_of};
 use super::readers::Waiter;
 use super::service::Shares;
 use super::sessions::Handle;
@@ -90,14 +90,8 @@ fn attach(
     id: TopicPartition,
     added: u64,
 ) -> Result<Option<(Rc<Led>, Ticket)>, ErrorCode> {
-    let (partition, epoch) = leader(&shares.shard, id)?;
-    let found = shares.find(&session.group, id);
-    let found = found.filter(|it| it.epoch == epoch && Rc::ptr_eq(&it.partition, &partition));
     let memory = shares.memory.allowance(&session.group, &session.principal);
-    let led = found.or_else(|| {
-        let new = Led::new(&shares.shard, &session.group, (partition, epoch), &memory);
-        new.map(Rc::new).inspect(|new| driver::start(shares, new))
-    });
+    let led = driver::find_or_start(shares, &session.group, id, &memory)?;
     let mut attached = None;
     if let Some(led) = led {
         led.check()?;

@@ -7,28 +7,34 @@ use serde_json::{Value, json};
 use types::NodeId;
 
 const RECORDS: &str = "riverrun_share_records_total";
+const BLOCKED: &str = "riverrun_share_blocked_dead_letters";
 
 /// The number of nodes that are queried at the same time.
 const NODES_AT_ONCE: usize = 16;
 
-/// Returns the numbers of records that were given up and deleted since each node started. They are
-/// incomplete if a node does not respond, or does not show its metrics to the user.
+/// Returns the numbers of records that were given up, deleted and copied to the dead-letter topic
+/// since each node started, and of those that cannot be copied. They are incomplete if a node does
+/// not respond, or does not show its metrics to the user.
 pub(super) fn losses(relay: &Relay, nodes: &[NodeId], group: &str) -> Value {
-    let results = (nodes.chunks(NODES_AT_ONCE)).flat_map(|it| relay.metrics(it, &[RECORDS]));
+    let results =
+        (nodes.chunks(NODES_AT_ONCE)).flat_map(|it| relay.metrics(it, &[RECORDS, BLOCKED]));
     let pages: Vec<String> = (results.flatten())
         .map(|it| String::from_utf8_lossy(&it).into_owned())
         .collect();
     json!({
-        "given_up": count(&pages, group, "given_up"),
-        "deleted": count(&pages, group, "deleted"),
+        "given_up": count(&pages, group, Some("given_up")),
+        "deleted": count(&pages, group, Some("deleted")),
+        "copied": count(&pages, group, Some("copied")),
+        "blocked": count(&pages, group, None),
         "complete": pages.len() == nodes.len(),
     })
 }
 
-fn count(pages: &[String], group: &str, outcome: &str) -> f64 {
+/// Only the samples of [`BLOCKED`] have no outcome.
+fn count(pages: &[String], group: &str, outcome: Option<&str>) -> f64 {
     let all = pages.iter().flat_map(|it| samples(it));
     let wanted =
-        all.filter(|it| it.label("group") == Some(group) && it.label("outcome") == Some(outcome));
+        all.filter(|it| it.label("group") == Some(group) && it.label("outcome") == outcome);
     wanted.fold(0.0, |sum, it| sum + it.value)
 }
 
@@ -45,7 +51,7 @@ mod tests {
             line("q", "given_up", 2) + &line("q", "accepted", 90),
             line("q", "given_up", 3) + &line("other", "deleted", 7),
         ];
-        let counts = ["given_up", "deleted"].map(|it| count(&pages, "q", it).to_string());
+        let counts = ["given_up", "deleted"].map(|it| count(&pages, "q", Some(it)).to_string());
         assert_eq!(counts, ["5", "0"]);
     }
 }

@@ -1,7 +1,8 @@
 //! The RPCs between partition leaders and the coordinators of share groups.
 //!
 //! They are sent only at a metadata level that allows share groups, so every node knows them,
-//! except that release 0.5.0 refuses [`FindStarts`].
+//! except that release 0.5.0 refuses [`FindStarts`]. [`AppendDeadLetters`] and [`Resume`] need the
+//! level of dead-letter topics.
 
 use bytes::Bytes;
 use types::TopicId;
@@ -22,6 +23,16 @@ impl NodeCall for Store {
 impl NodeCall for FindStarts {
     const KIND: i8 = 82;
     type Response = FoundStarts;
+}
+
+impl NodeCall for AppendDeadLetters {
+    const KIND: i8 = 83;
+    type Response = AppendedDeadLetters;
+}
+
+impl NodeCall for Resume {
+    const KIND: i8 = 84;
+    type Response = Resumed;
 }
 
 message! {
@@ -95,5 +106,46 @@ message! {
         pub leader_epoch: i32 [0+],
         /// The leader's log is durable up to this offset.
         pub offset: i64 [0+],
+    }
+}
+
+message! {
+    /// Appends one batch to a dead-letter topic, and waits until it is committed.
+    pub struct AppendDeadLetters {
+        pub topic_id: TopicId [0+] default (TopicId::ZERO),
+        pub partition: i32 [0+],
+        pub batch: Bytes [0+],
+    }
+}
+
+message! {
+    pub struct AppendedDeadLetters {
+        pub is_committed: bool [0+],
+        /// Whether the batch was refused for its size.
+        pub is_too_large: bool [0+],
+        /// The reason why the batch is not committed.
+        pub reason: String [0+],
+    }
+}
+
+message! {
+    /// Makes a leader open share-partitions that have dead letters, since no fetch may come.
+    pub struct Resume {
+        pub partitions: Vec<SharePartition> [0+],
+    }
+}
+
+message! {
+    pub struct SharePartition {
+        pub group: String [0+],
+        pub topic_id: TopicId [0+] default (TopicId::ZERO),
+        pub partition: i32 [0+],
+    }
+}
+
+message! {
+    pub struct Resumed {
+        /// The number of share-partitions for which the leader has no memory.
+        pub refused: i32 [0+],
     }
 }

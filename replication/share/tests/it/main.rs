@@ -7,6 +7,7 @@
 )]
 
 mod comparison;
+mod dead_letters;
 mod delivery;
 mod model;
 mod snapshots;

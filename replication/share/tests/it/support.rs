@@ -16,6 +16,7 @@ pub(crate) const LIMITS: Limits = Limits {
     delivery_limit: 5,
     locks_max: 2_000,
     may_renew: true,
+    has_dead_letter_topic: false,
 };
 
 pub(crate) fn offset(offset: i64) -> Offset {

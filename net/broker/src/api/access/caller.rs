@@ -97,6 +97,21 @@ impl Caller {
         caller
     }
 
+    /// Returns the text under which a config names this client.
+    pub(crate) fn to_stored(&self) -> String {
+        format!("User:{}@{}", self.principal.name(), self.address)
+    }
+
+    /// Describes the client that [`Self::to_stored`] has named, by this node's settings.
+    pub(crate) fn of_stored(config: &NodeConfig, text: &str) -> Option<Self> {
+        let (name, address) = text.strip_prefix("User:")?.rsplit_once('@')?;
+        Some(Self::of(
+            config,
+            Principal::user(name),
+            address.parse().ok()?,
+        ))
+    }
+
     /// Wraps a request of this client for another node.
     pub(crate) fn forward(
         &self,
@@ -170,7 +185,12 @@ impl Caller {
 fn is_sent_by_nodes(config: &NodeConfig, request: &Forward) -> bool {
     let (body, version) = (&request.body, request.api_version);
     let is_automatic = |topic: &create_topics::Topic| {
-        topic.assignments.is_empty() && (topic.configs.is_empty() || is_internal(&topic.name))
+        let configs =
+            (topic.configs.iter()).map(|it| (&*it.name, it.value.as_deref().unwrap_or("")));
+        let is_for_dead_letters =
+            configs.eq(config::dead_letters::NEW_TOPIC_CONFIGS.iter().copied());
+        topic.assignments.is_empty()
+            && (topic.configs.is_empty() || is_internal(&topic.name) || is_for_dead_letters)
     };
     let is_upgrade = |update: &update_features::Update| {
         update.feature == LEVEL_FEATURE && update.upgrade_type == update_features::UPGRADE

@@ -96,6 +96,15 @@ function lostRecords(lost) {
   const warn = (number, what) =>
     number > 0 ? el("p", { class: "warn" }, `Records ${what} since the nodes started: ${count(number)}.`) : null;
   return [
+    lost.blocked > 0
+      ? el(
+          "p",
+          { class: "bad" },
+          `Records that cannot be copied to the dead-letter topic: ${count(lost.blocked)}. `,
+          "They wait until they can. The log of their partition's leader has the reason.",
+        )
+      : null,
+    warn(lost.copied, "copied to the dead-letter topic"),
     warn(lost.given_up, "given up at the delivery limit"),
     warn(lost.deleted, "deleted unprocessed"),
     lost.complete

@@ -1,6 +1,6 @@
 // The record browser of a topic's page.
 
-import { bytes, count, el, getJson, query } from "/common.js";
+import { bytes, count, el, getJson, groupLink, query, topicLink } from "/common.js";
 
 const FORMATS = {
   text: (text, raw) => text ?? hex(raw),
@@ -198,6 +198,32 @@ function marks({ transaction, held_back: isHeld }) {
   });
 }
 
+const DEAD_LETTER_HEADERS = ["topic", "partition", "offset", "group", "delivery.count", "message"].map(
+  (name) => `__dlq.errors.${name}`,
+);
+
+const CAUSES = new Map([
+  ["Offset rejected by client.", "rejected"],
+  ["Offset delivery count exceeded the threshold.", "delivery limit"],
+]);
+
+/** Returns the source and the cause of a dead letter, or null if the record is none. */
+function deadLetter({ headers }) {
+  const found = DEAD_LETTER_HEADERS.map((name) => headers.filter((it) => it.key === name));
+  if (found.some((it) => it.length !== 1)) return null;
+  const [topic, partition, offset, group, attempts, message] = found.map(([it]) => headerPart(it, "value"));
+  return el(
+    "div",
+    { class: "position dead-letter" },
+    el("span", { class: "mark bad", title: message }, CAUSES.get(message) ?? message),
+    " from ",
+    topicLink(topic),
+    `, partition ${partition}, offset ${offset}, in group `,
+    groupLink(group),
+    `, at attempt ${attempts}`,
+  );
+}
+
 export function records(view) {
   view.wanted ??= { partition: "", from: "", count: "50", format: "text", key: "", value: "", header: "" };
   const { wanted } = view;
@@ -242,7 +268,9 @@ export function records(view) {
   const one = (record) => {
     const value = shown(record, "value", wanted.format);
     const key = shown(record, "key", wanted.format === "json" ? "text" : wanted.format);
-    const headers = record.headers.map((it) => `${headerPart(it, "key")}: ${headerPart(it, "value")}`);
+    const source = deadLetter(record);
+    const others = record.headers.filter((it) => !(source && DEAD_LETTER_HEADERS.includes(it.key)));
+    const headers = others.map((it) => `${headerPart(it, "key")}: ${headerPart(it, "value")}`);
     const time = new Date(record.timestamp).toJSON() ?? "a timestamp out of range";
     return el(
       "article",
@@ -255,6 +283,7 @@ export function records(view) {
         `partition ${record.partition}, offset ${record.offset_text}, ${time}`,
         headers.length > 0 ? `, ${headers.join(", ")}` : "",
       ),
+      source,
       key === null ? null : el("div", { class: "key mono" }, key),
       el("pre", {}, value ?? el("span", { class: "quiet" }, "null")),
     );

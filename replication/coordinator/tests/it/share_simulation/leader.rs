@@ -25,6 +25,7 @@ const LIMITS: Limits = Limits {
     delivery_limit: DELIVERY_LIMIT,
     locks_max: 6,
     may_renew: true,
+    has_dead_letter_topic: false,
 };
 
 /// The replica of one leader.

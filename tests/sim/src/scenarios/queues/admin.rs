@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::{self, ConfigChange, ConfigResource};
+use config::dead_letters::{COPY_RECORD, TOPIC_NAME};
 use types::{ErrorCode, TopicId};
 use wire::messages::{
     alter_share_group_offsets as alter, delete_groups, delete_share_group_offsets as delete,
@@ -77,6 +78,7 @@ impl Admin {
     async fn configure(&mut self) {
         let choices = &self.group.choices;
         let limit = choices.delivery_limit.to_string();
+        let letters = choices.dead_letters;
         let configs = [
             ("share.delivery.count.limit", &*limit, true),
             (
@@ -93,6 +95,16 @@ impl Admin {
                 "share.partition.max.record.locks",
                 "100",
                 choices.has_few_locks,
+            ),
+            (
+                TOPIC_NAME,
+                letters.map_or("", |it| it.topic),
+                letters.is_some(),
+            ),
+            (
+                COPY_RECORD,
+                "true",
+                letters.is_some_and(|it| it.copies_records),
             ),
         ];
         let changes = configs.iter().filter(|it| it.2).map(|it| ConfigChange {

@@ -1,11 +1,12 @@
 //! The choices for one share group, and the state that its clients share.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use types::TopicId;
 
+use super::dead_letters::DeadLetters;
 use super::feeder::Fed;
 use super::jobs::{Jobs, Moment};
 use crate::rng::Rng;
@@ -40,6 +41,7 @@ pub(super) struct Choices {
     pub(super) vanish_percent: u64,
     /// The share of heartbeats after which the group is reset or deleted.
     pub(super) change_percent: u64,
+    pub(super) dead_letters: Option<DeadLetters>,
 }
 
 pub(super) struct Group {
@@ -49,6 +51,8 @@ pub(super) struct Group {
     pub(super) topic_ids: RefCell<BTreeMap<&'static str, TopicId>>,
     /// Omits the topic that is deleted and created again.
     pub(super) jobs: BTreeMap<Partition, RefCell<Jobs>>,
+    /// The offsets for which a Reject was sent, in any era.
+    pub(super) rejected: RefCell<BTreeSet<(Partition, i64)>>,
     member_count: Cell<u32>,
 }
 
@@ -69,6 +73,7 @@ impl Group {
             workers: rng.pick(&[2, 3, 5]),
             vanish_percent: rng.pick(&[0, 0, 2]),
             change_percent: rng.pick(&[0, 0, 3, 10]),
+            dead_letters: DeadLetters::draw(number, &mut rng.clone().fork()),
         };
         let lasting = choices.topics.iter().filter(|it| **it != RECREATED);
         let jobs = lasting.flat_map(|it| topics::partitions(it)).map(|it| {
@@ -83,6 +88,7 @@ impl Group {
             shared: Rc::clone(shared),
             fed: Rc::clone(fed),
             topic_ids: RefCell::default(),
+            rejected: RefCell::default(),
             member_count: Cell::new(0),
         }
     }

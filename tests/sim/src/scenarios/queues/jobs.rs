@@ -52,8 +52,9 @@ pub(super) struct Request {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Accept or Reject.
+    /// Accept or Gap.
     Finish,
+    Reject,
     Release,
     Renew,
 }
@@ -72,6 +73,8 @@ struct Record {
     count_max: i16,
     /// Whether an Accept or a Reject was sent, whatever became of it.
     is_settled: bool,
+    /// The same for an Accept alone.
+    is_accepted: bool,
     /// The delivery count that each successful acknowledgement has ruled out, its node and time.
     ruled_out: Vec<(i16, i32, Monotonic)>,
     hold: Option<Hold>,
@@ -221,7 +224,8 @@ impl Jobs {
 
     pub(super) fn acknowledgement_sent(&mut self, job: Job, verdict: Verdict, request: Request) {
         let record = self.records.entry(job).or_default();
-        record.is_settled |= verdict == Verdict::Finish;
+        record.is_settled |= matches!(verdict, Verdict::Finish | Verdict::Reject);
+        record.is_accepted |= verdict == Verdict::Finish;
         let hold = record.hold.as_mut();
         match hold.filter(|it| it.member == request.member) {
             Some(hold) if verdict == Verdict::Renew => {
@@ -250,7 +254,9 @@ impl Jobs {
             _ => {}
         }
         match verdict {
-            Verdict::Finish => record.ruled_out.push((i16::MAX, request.node, now)),
+            Verdict::Finish | Verdict::Reject => {
+                record.ruled_out.push((i16::MAX, request.node, now));
+            }
             Verdict::Release => record.ruled_out.push((count, request.node, now)),
             Verdict::Renew => {}
         }
@@ -281,11 +287,26 @@ impl Jobs {
         self.lowest = Some(self.lowest.map_or(offset, |it| it.min(offset)));
     }
 
-    /// Checks a record that the group had to deliver, once it has no lag.
-    pub(super) fn check_finished(&self, job: Job) -> Result<(), String> {
+    fn is_before_first(&self, job: Job) -> bool {
         let is_old = self.assigned_from.is_none_or(|it| job.1 < it);
         let first = self.first.or_else(|| self.lowest.filter(|_| is_old));
-        let is_before = first.is_some_and(|it| job.0 < it);
+        first.is_some_and(|it| job.0 < it)
+    }
+
+    /// Checks a record that the group had to deliver, and that its dead-letter topic lacks.
+    pub(super) fn check_accepted(&self, job: Job) -> Result<(), String> {
+        if self.is_before_first(job) || self.records.get(&job).is_some_and(|it| it.is_accepted) {
+            return Ok(());
+        }
+        Err(format!(
+            "offset {} is neither accepted nor a dead letter",
+            job.0
+        ))
+    }
+
+    /// Checks a record that the group had to deliver, once it has no lag.
+    pub(super) fn check_finished(&self, job: Job) -> Result<(), String> {
+        let is_before = self.is_before_first(job);
         let record = self.records.get(&job);
         let seen = record.map_or(0, |it| it.count_max);
         let may_be_given_up = seen + self.unanswered >= self.delivery_limit;
@@ -389,6 +410,13 @@ mod tests {
             jobs.fetch_sent(request(member, 30), false);
         }
         assert_eq!(jobs.check_finished(JOB), Ok(()));
+    }
+
+    #[test]
+    fn only_an_accepted_record_needs_no_dead_letter() {
+        assert_eq!(after(Verdict::Finish).check_accepted(JOB), Ok(()));
+        assert!(after(Verdict::Reject).check_accepted(JOB).is_err());
+        assert!(after(Verdict::Release).check_accepted(JOB).is_err());
     }
 
     #[test]

@@ -27,6 +27,8 @@
 //! - In the end the lag is 0, and each record was accepted, rejected or given up. Every fetch
 //!   without a response may have been an attempt, so half of the groups have a delivery limit that
 //!   these cannot reach.
+//! - If the group has a dead-letter topic, which is missing, disabled or too small at times, each
+//!   record was accepted or is in that topic. Each dead letter has its true source and cause.
 //! - While no fault or move is active, a record has one holder, whose acknowledgement succeeds, and
 //!   no fetch waits for more than 300 ms beside a record that is available to it.
 //!
@@ -37,6 +39,7 @@
 //! deleted topic must leave no objects.
 
 mod admin;
+mod dead_letters;
 mod feeder;
 mod group;
 mod jobs;

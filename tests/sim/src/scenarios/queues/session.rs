@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use types::{ErrorCode, Monotonic, NodeId, TopicId};
 use wire::messages::share_acknowledge::{
-    self, AcknowledgementBatch, EPOCH_OPEN, GAP, RELEASE, RENEW,
+    self, AcknowledgementBatch, EPOCH_OPEN, GAP, REJECT, RELEASE, RENEW,
 };
 use wire::messages::share_fetch;
 
@@ -84,6 +84,9 @@ impl Session {
                 let (job, request) = ((offset, number), self.request(partition));
                 let send = |it: &mut Jobs| it.acknowledgement_sent(job, verdict(*kind), request);
                 self.group.with_jobs(partition, send);
+                if *kind == REJECT {
+                    self.group.rejected.borrow_mut().insert((partition, offset));
+                }
             } else {
                 *kind = GAP;
             }
@@ -329,6 +332,7 @@ fn verdict(kind: i8) -> Verdict {
     match kind {
         RELEASE => Verdict::Release,
         RENEW => Verdict::Renew,
+        REJECT => Verdict::Reject,
         _ => Verdict::Finish,
     }
 }

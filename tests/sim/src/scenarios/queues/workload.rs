@@ -8,6 +8,7 @@ use runtime::{Queue, TaskGroup};
 use wire::messages::{fetch, list_offsets};
 
 use super::admin::Admin;
+use super::dead_letters::{self, Copies, PARTITION_COUNT};
 use super::feeder;
 use super::group::Group;
 use super::records::{Entry, decode};
@@ -77,6 +78,10 @@ impl Queues {
             let mut admin = Admin::new(group, Caller::draw(&self.shared, rng.fork()));
             Box::pin(admin.create()).await;
             clients.spawn(Queue::Latency, Box::pin(admin.run()));
+            if let Some(letters) = group.choices.dead_letters {
+                let caller = Caller::draw(&self.shared, rng.fork());
+                clients.spawn(Queue::Latency, Box::pin(letters.disturb(caller)));
+            }
             for _ in 0..group.choices.workers {
                 let worker = Worker::new(group, rng.fork());
                 clients.spawn(Queue::Latency, Box::pin(worker.run()));
@@ -95,6 +100,9 @@ impl Queues {
             let mut worker = Worker::new(group, rng.fork());
             let deadline = runtime::now().after(DRAIN_TIME_MAX);
             loop {
+                if let Some(letters) = group.choices.dead_letters {
+                    Box::pin(letters.repair(&mut caller)).await;
+                }
                 let lagging = Box::pin(admin.describe()).await;
                 if lagging.is_empty() {
                     break;
@@ -106,10 +114,25 @@ impl Queues {
                 }
                 pause(&mut rng, 50, 200).await;
             }
+            let copies = match Box::pin(read_copies(&mut caller, group)).await {
+                Ok(copies) => copies,
+                Err(what) => return group.violation(&caller, &what),
+            };
             for (&partition, jobs) in &group.jobs {
                 let log = Box::pin(read_all(&mut caller, partition)).await;
                 let due = log.map(|it| due_jobs(group, partition, it));
-                let check = |job| jobs.borrow().check_finished(job);
+                let check = |job: (i64, usize)| {
+                    let jobs = jobs.borrow();
+                    jobs.check_finished(job)?;
+                    let lacks_copy = group.choices.dead_letters.is_some_and(|it| {
+                        !copies.contains(&(partition, job.0, it.copies_records.then_some(job.1)))
+                    });
+                    if lacks_copy {
+                        jobs.check_accepted(job)
+                    } else {
+                        Ok(())
+                    }
+                };
                 if let Err(what) = due.and_then(|it| it.into_iter().try_for_each(check)) {
                     group.violation(&caller, &format!("in {partition:?}, {what}"));
                 }
@@ -136,12 +159,43 @@ fn due_jobs(group: &Group, partition: Partition, log: BTreeMap<i64, Entry>) -> V
     due.into_values().collect()
 }
 
-/// Reads a partition from its leader, with `read_uncommitted`.
+/// Reads and checks a group's dead-letter topic, if it has one.
+async fn read_copies(caller: &mut Caller, group: &Group) -> Result<Copies, String> {
+    let mut copies = Copies::new();
+    if let Some(letters) = group.choices.dead_letters {
+        while caller.describe_topic(letters.topic).await.is_none() {
+            Box::pin(letters.repair(caller)).await;
+            pause(&mut caller.rng, 5, 50).await;
+        }
+        for index in 0..PARTITION_COUNT {
+            let take = |bytes: &[u8]| dead_letters::collect(group, index, bytes, &mut copies);
+            Box::pin(read(caller, (letters.topic, index), take)).await?;
+        }
+    }
+    Ok(copies)
+}
+
 async fn read_all(
     caller: &mut Caller,
     partition: Partition,
 ) -> Result<BTreeMap<i64, Entry>, String> {
-    let (mut log, mut next) = (BTreeMap::new(), 0);
+    let mut log = BTreeMap::new();
+    let take = |bytes: &[u8]| {
+        log.append(&mut decode(bytes)?);
+        Ok(log.last_key_value().map(|it| it.0 + 1))
+    };
+    read(caller, partition, take).await?;
+    Ok(log)
+}
+
+/// Reads a partition from its leader, with `read_uncommitted`. `take` returns the offset after the
+/// batches that it gets.
+async fn read(
+    caller: &mut Caller,
+    partition: Partition,
+    mut take: impl FnMut(&[u8]) -> Result<Option<i64>, String>,
+) -> Result<(), String> {
+    let mut next = 0;
     loop {
         let request = fetch::Request {
             isolation_level: 0,
@@ -157,10 +211,9 @@ async fn read_all(
             next = next.max(log_start.unwrap_or(0));
             continue;
         };
-        log.append(&mut decode(&found.records.unwrap_or_default())?);
-        next = next.max(log.last_key_value().map_or(0, |it| it.0 + 1));
+        next = next.max(take(&found.records.unwrap_or_default())?.unwrap_or(0));
         if next >= found.high_watermark {
-            return Ok(log);
+            return Ok(());
         }
     }
 }

@@ -1,0 +1,156 @@
+//! A group's dead-letter topic: an operator who keeps breaking it, and the check of its records.
+
+use std::collections::BTreeSet;
+
+use client::admin::{self, ConfigChange, ConfigResource};
+use config::dead_letters::GROUP_ENABLE;
+use record::{Batches, Record, Records};
+use wire::messages::create_topics;
+
+use super::group::Group;
+use crate::harness::link::pause;
+use crate::rng::Rng;
+use crate::scenarios::transactions::caller::Caller;
+use crate::scenarios::transactions::topics::Partition;
+
+pub(super) const PARTITION_COUNT: i32 = 2;
+
+/// The configs with which every dead letter can be written.
+const HEALTHY: [(&str, &str); 2] = [(GROUP_ENABLE, "true"), ("max.message.bytes", "1000000")];
+
+/// The last one leaves room only for the small records.
+const FAULTS: [(&str, &str); 3] = [
+    (GROUP_ENABLE, "false"),
+    ("max.message.bytes", "100"),
+    ("max.message.bytes", "2000"),
+];
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DeadLetters {
+    pub(super) topic: &'static str,
+    pub(super) copies_records: bool,
+    durability: &'static str,
+    /// The share of the operator's changes that break the topic.
+    fault_percent: u64,
+}
+
+impl DeadLetters {
+    pub(super) fn draw(group: u32, rng: &mut Rng) -> Option<Self> {
+        rng.percent(40).then(|| Self {
+            topic: if group.is_multiple_of(2) {
+                "dlq.even"
+            } else {
+                "dlq.odd"
+            },
+            copies_records: rng.percent(75),
+            durability: rng.pick(&["group", "group", "os"]),
+            fault_percent: rng.pick(&[0, 30, 70]),
+        })
+    }
+
+    /// Creates the topic late, and then breaks and repairs it until the run finishes.
+    pub(super) async fn disturb(self, mut caller: Caller) {
+        while !caller.is_finishing() {
+            pause(&mut caller.rng, 100, 2_000).await;
+            if caller.rng.percent(self.fault_percent) {
+                let fault = caller.rng.pick(&FAULTS);
+                caller.trace(format_args!("{} gets {fault:?}", self.topic));
+                self.alter(&mut caller, &[fault]).await;
+            } else {
+                Box::pin(self.repair(&mut caller)).await;
+            }
+        }
+    }
+
+    /// Makes one attempt to give the group a topic that takes its dead letters.
+    pub(super) async fn repair(self, caller: &mut Caller) {
+        let configs = vec![create_topics::Config {
+            name: "durability".to_owned(),
+            value: Some(self.durability.to_owned()),
+        }];
+        let create = create_topics::Request {
+            topics: vec![create_topics::Topic {
+                name: self.topic.to_owned(),
+                num_partitions: PARTITION_COUNT,
+                replication_factor: -1,
+                assignments: Vec::new(),
+                configs,
+            }],
+            timeout_ms: 1_000,
+            validate_only: false,
+        };
+        caller.call_any(&create).await;
+        self.alter(caller, &HEALTHY).await;
+    }
+
+    async fn alter(self, caller: &mut Caller, configs: &[(&str, &str)]) {
+        let change = |&(name, value): &(&str, &str)| ConfigChange {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        };
+        let changes: Vec<_> = configs.iter().map(change).collect();
+        let resource = ConfigResource::Topic(self.topic.to_owned());
+        caller
+            .call_any(&admin::alter_configs(&resource, &changes))
+            .await;
+    }
+}
+
+/// The source partition and offset of each dead letter, and the number in its value if it has one.
+pub(super) type Copies = BTreeSet<(Partition, i64, Option<usize>)>;
+
+/// Checks and adds the records of one partition of the topic. Returns the offset after them.
+pub(super) fn collect(
+    group: &Group,
+    index: i32,
+    bytes: &[u8],
+    copies: &mut Copies,
+) -> Result<Option<i64>, String> {
+    let mut end = None;
+    for batch in Batches::new(bytes) {
+        let batch = batch.map_err(|error| error.to_string())?;
+        for record in Records::new(batch.header(), batch.body()) {
+            let record = record.map_err(|error| error.to_string())?;
+            let wrong = || format!("partition {index} has the wrong dead letter {record:?}");
+            copies.insert(check(group, index, &record).ok_or_else(wrong)?);
+            end = Some(record.offset.get() + 1);
+        }
+    }
+    Ok(end)
+}
+
+fn check(
+    group: &Group,
+    index: i32,
+    record: &Record<'_>,
+) -> Option<(Partition, i64, Option<usize>)> {
+    let header = |name: &str| {
+        let key = format!("__dlq.errors.{name}");
+        let found = record.headers.clone().find(|it| it.key == key.as_bytes());
+        str::from_utf8(found?.value?).ok()
+    };
+    let source = (header("topic")?, header("partition")?.parse().ok()?);
+    let partition = group.partitions().into_iter().find(|it| *it == source)?;
+    let offset = header("offset")?.parse().ok()?;
+    let count: i16 = header("delivery.count")?.parse().ok()?;
+    let limit = group.choices.delivery_limit;
+    let has_cause = match header("message")? {
+        "Offset rejected by client." => {
+            (1..=limit).contains(&count) && group.rejected.borrow().contains(&(partition, offset))
+        }
+        "Offset delivery count exceeded the threshold." => count == limit,
+        _ => false,
+    };
+    let number = record.value.and_then(<[u8]>::first_chunk);
+    let is_right = has_cause
+        && partition.1 % PARTITION_COUNT == index
+        && header("group")? == group.name()
+        && (number.is_none() || group.choices.dead_letters?.copies_records);
+    is_right.then(|| {
+        (
+            partition,
+            offset,
+            number.map(|it| usize::from_be_bytes(*it)),
+        )
+    })
+}
