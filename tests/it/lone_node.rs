@@ -539,7 +539,7 @@ fn other_resource_types_describe_their_defaults() {
     assert_eq!(describe(RESOURCE_CLIENT_METRICS, "any"), (0, vec![]));
     let (code, defaults) = describe(RESOURCE_GROUP, "any");
     let timeout = ("consumer.session.timeout.ms".to_owned(), "45000".to_owned());
-    assert_eq!((code, defaults.len()), (0, 25));
+    assert_eq!((code, defaults.len()), (0, 27));
     assert!(defaults.contains(&timeout), "{defaults:?}");
     for kind in [RESOURCE_GROUP, RESOURCE_CLIENT_METRICS] {
         assert_ne!(describe(kind, "").0, 0, "{kind}");

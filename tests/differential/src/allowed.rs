@@ -161,9 +161,6 @@ allowed! {
     WriteTxnMarkers "markers.topics.partitions.error_code" Instead(Number(-1), Number(3)) "Kafka fails if the producer ID is -1";
     ApiVersions "api_keys.max_version" Instead(Number(5), Number(3)) "only Kafka's brokers send AddPartitionsToTxn 4 and 5";
     TxnOffsetCommit "topics.partitions" AnyOrder "Kafka returns refused items first";
-    IncrementalAlterConfigs "responses.error_code" Instead(Number(40), Number(31)) "riverrun checks the permission before it validates a broker's configs";
-    IncrementalAlterConfigs "responses.error_code" Instead(Number(42), Number(31)) "riverrun checks the permission before it validates a broker's configs";
-    AlterConfigs "responses.error_code" Instead(Number(42), Number(31)) "riverrun checks the permission before it validates a broker's configs";
     AlterUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results.credential_infos" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";

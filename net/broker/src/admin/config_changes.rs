@@ -160,10 +160,6 @@ fn alterable(
     kind: i8,
     name: &str,
 ) -> Result<ConfigResource, Failure> {
-    if kind == RESOURCE_BROKER {
-        // Kafka checks the broker's ID first. Anyone may list the brokers, so this reveals nothing.
-        resolve_for_alter(context.shard, kind, name)?;
-    }
     authorize(context, op::AlterConfigs, kind, name)?;
     if kind == RESOURCE_TOPIC && name.is_empty() {
         let text = "the topic name is empty".to_owned();
