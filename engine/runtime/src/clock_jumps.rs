@@ -8,6 +8,8 @@
 //! Nothing is stored about the clock, so a process believes the time at which it starts.
 
 use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use types::{Monotonic, TimestampMs};
@@ -45,9 +47,11 @@ pub struct TimeBounds {
     pub believed: TimestampMs,
 }
 
-/// Reads the time that the process believes. Call this first, because a jump before it is followed.
-pub fn start_clocks() {
-    crate::uring::wall_clock_origin();
+impl TimeBounds {
+    /// Returns the size of a jump forward that is in doubt, in milliseconds.
+    pub fn ahead_ms(self) -> u64 {
+        self.latest.0.abs_diff(self.believed.0)
+    }
 }
 
 /// Reads the wall clock, and allows for a recent jump.
@@ -65,23 +69,39 @@ pub fn stamp_time() -> TimestampMs {
     time_bounds().latest
 }
 
+/// What the shards of a process start from.
+pub(crate) struct Origin {
+    wall: TimestampMs,
+    logged: Arc<AtomicI64>,
+}
+
+impl Origin {
+    /// Takes the wall clock at the start of the monotonic one.
+    pub(crate) fn new(wall: TimestampMs) -> Self {
+        let logged = Arc::new(AtomicI64::new(wall.0));
+        Self { wall, logged }
+    }
+}
+
 /// One shard's view of the wall clock.
 #[derive(Debug)]
 pub(crate) struct WallClock {
     offsets: Cell<Offsets>,
     /// The wall clock at the latest comparison.
     compared_at: Cell<TimestampMs>,
-    /// Every shard notices a jump, but only one logs it.
-    is_logging: bool,
+    /// The offset in the latest log line of any shard. The first to notice a jump logs it.
+    logged: Arc<AtomicI64>,
+    /// Whether this shard logs that a jump has lasted, which all of them notice.
+    is_first: bool,
 }
 
 impl WallClock {
-    /// `origin` is the wall clock at the start of the monotonic one.
-    pub(crate) fn new(origin: TimestampMs, is_logging: bool) -> Self {
+    pub(crate) fn new(origin: &Origin, is_first: bool) -> Self {
         Self {
-            offsets: Cell::new(Offsets::new(Monotonic::ZERO, origin)),
+            offsets: Cell::new(Offsets::new(Monotonic::ZERO, origin.wall)),
             compared_at: Cell::new(TimestampMs::NONE),
-            is_logging,
+            logged: Arc::clone(&origin.logged),
+            is_first,
         }
     }
 
@@ -90,6 +110,7 @@ impl WallClock {
     pub(crate) fn reset(&self, now: Monotonic, wall: TimestampMs) {
         self.offsets.set(Offsets::new(now, wall));
         self.compared_at.set(TimestampMs::NONE);
+        self.logged.store(offset(now, wall), Ordering::Relaxed);
     }
 
     fn read(&self) -> TimeBounds {
@@ -114,7 +135,14 @@ impl WallClock {
         let change = offsets.observe(now, wall);
         self.offsets.set(offsets);
         self.compared_at.set(wall);
-        match change.filter(|_| self.is_logging) {
+        let is_news = |change: &Change| {
+            let logged = self.logged.swap(offsets.current, Ordering::Relaxed);
+            match change {
+                Change::Lasted => self.is_first,
+                _ => logged.abs_diff(offsets.current) > TOLERANCE_MS / 2,
+            }
+        };
+        match change.filter(is_news) {
             Some(Change::Jumped { ahead_ms }) => tracing::warn!(
                 direction = if ahead_ms > 0 { "forward" } else { "backward" },
                 seconds = (ahead_ms.unsigned_abs() + 500) / 1_000,

@@ -99,7 +99,7 @@ pub use checked::{Caching, Digest, Unchecked};
 pub use chunk::Chunk;
 pub use cipher::{Cipher, Records};
 pub use clock::{busy_time, coarse_now, cpu_wait_time, now, random_bytes, random_u64, wall_clock};
-pub use clock_jumps::{TimeBounds, expiry_time, stamp_time, start_clocks, time_bounds};
+pub use clock_jumps::{TimeBounds, expiry_time, stamp_time, time_bounds};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, Denied, DirEntry, DiskSpace, EntryKind, IoBackend, LaunchError, LaunchOptions,
@@ -124,6 +124,7 @@ pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
 pub use pages::Discard;
+pub use uring::start_clocks;
 pub use payer::{Payer, Stint};
 pub use phase::Phase;
 pub use pool::{PagePool, Piece};

@@ -1,22 +1,24 @@
 //! State shared between the two halves of a connection, and between all connections of a shard.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{LogRateLimiter, Pacer, Stopwatch, Traffic, Waits, Watch};
-use types::Monotonic;
+use runtime::{LogRateLimiter, Pacer, Payer, Stint, Stopwatch, Traffic, Waits, Watch};
+use types::{Monotonic, Principal};
 use wire::api::{Api, ApiKey};
 
 use crate::clients::Clients;
-use crate::gate::Gate;
 use crate::liveness::Liveness;
 use crate::memory::{Budget, Charge};
 use crate::metrics::Metrics;
 use crate::options::ServerOptions;
 use crate::report::Reports;
 use crate::reservation::ResponseBudget;
-use crate::service::{Reply, Service};
+use crate::service::{Pass, Reply, Service};
 use crate::session::Session;
 use crate::socket_buffer::{SocketAllowance, SocketBuffer};
 use crate::timing::{Timing, is_slow, log_slow};
@@ -108,4 +110,49 @@ pub(crate) struct Pending {
     /// The memory of a large response that is ready but still queued. Charging it stops a client
     /// that does not read from piling up responses. It is released when the response is written.
     pub(crate) queued_charge: Option<Charge>,
+}
+
+/// A connection's state for quotas.
+pub(crate) struct Gate {
+    pub(crate) admitted: Cell<Option<Box<dyn Any>>>,
+    payer: RefCell<Payer>,
+    is_timed: Cell<bool>,
+    /// Whether the payer only keeps the time of the handshake and login for the first request's.
+    is_provisional: Cell<bool>,
+}
+
+impl Gate {
+    pub(crate) fn new(has_quotas: bool) -> Self {
+        let payer = has_quotas.then(|| Payer::timed(Principal::ANONYMOUS));
+        Self {
+            admitted: Cell::new(None),
+            payer: RefCell::new(payer.unwrap_or_default()),
+            is_timed: Cell::new(has_quotas),
+            is_provisional: Cell::new(has_quotas),
+        }
+    }
+
+    /// Runs one half of the connection, and counts the time that no request has counted.
+    pub(crate) fn measure<F: Future>(
+        &self,
+        mut half: Pin<&mut F>,
+    ) -> impl Future<Output = F::Output> {
+        poll_fn(move |context| {
+            let stint = self.is_timed.get().then(Stint::start);
+            let polled = half.as_mut().poll(context);
+            if let Some(stint) = stint {
+                stint.end(&self.payer.borrow());
+            }
+            polled
+        })
+    }
+
+    pub(crate) fn open(&self, Pass { payer, admitted }: Pass) {
+        if self.is_provisional.take() {
+            payer.add(self.payer.borrow().take_time());
+        }
+        self.is_timed.set(payer.is_timed());
+        self.payer.replace(payer);
+        self.admitted.set(Some(admitted));
+    }
 }

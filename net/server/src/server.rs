@@ -18,10 +18,9 @@ use wire::proxy::Addresses;
 
 use crate::authenticator::CERTIFICATE_LOGIN;
 use crate::clients::Clients;
-use crate::connection::{Connection, Shared};
+use crate::connection::{Connection, Gate, Shared};
 use crate::endpoint::Endpoint;
 use crate::error::{Error, LoginError};
-use crate::gate::Gate;
 use crate::handshake::handshake;
 use crate::liveness::{ConnectionStatus, Liveness, Reading};
 use crate::memory::Budget;

@@ -23,11 +23,13 @@
 //!    must account for it separately.
 
 use std::any::Any;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use runtime::Chunk;
+use runtime::{Chunk, Payer, Traffic};
 use types::{ByteCount, ClientId, Monotonic};
 use wire::api::ApiKey;
 use wire::frame::Part;
@@ -35,7 +37,6 @@ use wire::primitive::Writer;
 
 use crate::authenticator::Authenticator;
 use crate::error::Refusal;
-use crate::gate::{Admitting, Arrival};
 use crate::reservation::ResponseBudget;
 use crate::session::Session;
 
@@ -77,6 +78,44 @@ pub trait Service: 'static {
         None
     }
 }
+
+/// A request of which only the header has been read.
+pub struct Arrival<'a> {
+    pub key: ApiKey,
+    /// The size of the body.
+    pub size: ByteCount,
+    pub(crate) session: &'a Session,
+    pub(crate) poll_earlier: &'a dyn Fn(&mut Context<'_>) -> Poll<()>,
+    pub(crate) traffic: &'a Traffic,
+}
+
+impl Arrival<'_> {
+    /// Returns whether the client would repeat its requests if the connection were closed.
+    pub fn is_refusable(&self) -> bool {
+        !self.session.omits_acks()
+    }
+
+    /// Returns whether the client has given up on the request. This makes a system call.
+    pub fn is_abandoned(&self) -> bool {
+        self.is_refusable() && self.traffic.has_peer_closed()
+    }
+
+    /// Waits until the connection's earlier requests have their responses.
+    pub async fn await_earlier(&self) {
+        poll_fn(self.poll_earlier).await;
+    }
+}
+
+/// The service's permission to read a request.
+pub struct Pass {
+    /// Pays for the connection's own work from now on.
+    pub payer: Payer,
+    /// Returned to the service in [`Request::admitted`].
+    pub admitted: Box<dyn Any>,
+}
+
+/// The result of [`Service::admit`].
+pub type Admitting<'a> = Pin<Box<dyn Future<Output = Result<Pass, Refusal>> + 'a>>;
 
 /// A request whose header has been parsed, and whose API key and version are supported.
 #[derive(Debug)]

@@ -63,15 +63,16 @@ impl<T> Window<T> {
 
     /// Waits until fewer than `count` requests are in flight.
     pub(crate) async fn wait_until_below(&self, count: usize) {
-        poll_fn(|context| {
-            let mut state = self.state.borrow_mut();
-            if state.in_flight() < count {
-                return Poll::Ready(());
-            }
-            store_waker(&mut state.reading, context);
-            Poll::Pending
-        })
-        .await;
+        poll_fn(|context| self.poll_below(count, context)).await;
+    }
+
+    pub(crate) fn poll_below(&self, count: usize, context: &Context<'_>) -> Poll<()> {
+        let mut state = self.state.borrow_mut();
+        if state.in_flight() < count {
+            return Poll::Ready(());
+        }
+        store_waker(&mut state.reading, context);
+        Poll::Pending
     }
 
     /// Queues the entry for the next request.

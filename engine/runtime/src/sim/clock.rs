@@ -10,11 +10,8 @@ use types::{Monotonic, TimestampMs};
 
 use super::context::Context;
 use super::executor::{Event, EventKey};
-use super::world::{Host, World};
+use super::world::{Host, WALL_CLOCK_START_MS, World};
 use crate::clock_jumps::WallClock;
-
-/// The initial wall clock time of every host: 2026-01-01 00:00:00 UTC.
-pub(super) const WALL_CLOCK_START_MS: i64 = 1_767_225_600_000;
 
 pub(crate) fn now() -> Monotonic {
     Context::with(|context| Monotonic::from_start(context.world.executor.now()))

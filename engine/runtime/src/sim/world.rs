@@ -10,10 +10,13 @@ use super::disk::Disk;
 use super::executor::{Executor, HostId, TaskId};
 use super::hardware::Hardware;
 use super::network::Network;
-use crate::clock_jumps::WallClock;
+use crate::clock_jumps::{Origin, WallClock};
 use crate::contract::Signal;
 use crate::descriptors::Shortages;
 use crate::queue::LocalQueue;
+
+/// The initial wall clock time of every host: 2026-01-01 00:00:00 UTC.
+pub(super) const WALL_CLOCK_START_MS: i64 = 1_767_225_600_000;
 
 /// The maximum number of pending signals per node.
 const SIGNALS_MAX: usize = 16;
@@ -58,7 +61,7 @@ impl Host {
             address: Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + number),
             disk: Rc::new(Disk::new()),
             clock_offset_ms: Cell::new(0),
-            wall_clock: WallClock::new(types::TimestampMs(super::clock::WALL_CLOCK_START_MS), true),
+            wall_clock: WallClock::new(&Origin::new(types::TimestampMs(WALL_CLOCK_START_MS)), true),
             signals: RefCell::new(Self::new_signal_queue()),
             shards: Cell::new(0),
             power_failures: Cell::new(0),

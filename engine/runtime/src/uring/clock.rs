@@ -7,12 +7,18 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use types::{Monotonic, TimestampMs};
 
 use super::sys;
+use crate::clock_jumps::Origin;
 
 /// The origin of the monotonic clock, shared by all shards, and the wall clock at that moment.
-static START: LazyLock<(Instant, TimestampMs)> = LazyLock::new(|| (Instant::now(), wall_clock()));
+static START: LazyLock<(Instant, Origin)> = LazyLock::new(|| (Instant::now(), Origin::new(wall_clock())));
 
-pub(crate) fn wall_clock_origin() -> TimestampMs {
-    START.1
+/// Reads the time that the process believes. Call this first, because a jump before it is followed.
+pub fn start_clocks() {
+    LazyLock::force(&START);
+}
+
+pub(super) fn origin() -> &'static Origin {
+    &START.1
 }
 
 pub(crate) fn now() -> Monotonic {

@@ -341,7 +341,7 @@ fn assemble(
         cold: ColdLimits::new(),
         tcp_congestion: options.tcp_congestion.clone(),
         shortages: Rc::new(Shortages::new()),
-        wall_clock: WallClock::new(super::wall_clock_origin(), shard == ShardId(0)),
+        wall_clock: WallClock::new(super::clock::origin(), shard == ShardId(0)),
     })
 }
 

@@ -80,9 +80,13 @@ impl Metadata {
     }
 
     pub(crate) fn decide(&self, request: &Request) -> Result<Decision, DecideError> {
+        // Leader epochs skip with the clock. They must follow a correction, but a brief jump of
+        // decades must not use them up.
+        const JUMP_MAX_MS: u64 = 366 * 86_400_000;
+        let bounds = runtime::time_bounds();
+        let now = (bounds.believed.0).saturating_add_unsigned(bounds.ahead_ms().min(JUMP_MAX_MS));
         let controller = self.controller.borrow();
-        // Leader epochs skip with the clock, and a brief jump must not use them up.
-        controller.decide(runtime::time_bounds().believed, request)
+        controller.decide(types::TimestampMs(now), request)
     }
 
     /// Waits for changes that the shards have not seen, and takes them.

@@ -607,12 +607,11 @@ impl From<Offline> for PartitionError {
     }
 }
 
-/// Extends `message.timestamp.before.max.ms` by a jump of the clock, since an append has the later
-/// of the two possible times.
+/// Extends `message.timestamp.before.max.ms` by a jump forward of the clock. After a jump backward,
+/// a record with the earlier time stays refused, because retention would delete it on the return.
 fn allow_for_jump(before_ms: u64) -> u64 {
     if before_ms >= i64::MAX.unsigned_abs() {
         return before_ms;
     }
-    let bounds = runtime::time_bounds();
-    before_ms.saturating_add(bounds.latest.0.abs_diff(bounds.earliest.0))
+    before_ms.saturating_add(runtime::time_bounds().ahead_ms())
 }

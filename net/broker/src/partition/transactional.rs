@@ -200,8 +200,7 @@ impl Partition {
         marker: &Marker,
     ) -> Result<AppendedBatch, AppendError> {
         let context = AppendContext {
-            // A marker from the future would hold back retention and compaction until then.
-            now: runtime::time_bounds().believed,
+            now: runtime::stamp_time(),
             leader_epoch,
             first_sequence: FirstSequence::Unchecked,
         };

@@ -290,7 +290,7 @@ fn a_jump_before_the_shards_run_deletes_nothing() -> Checked {
 }
 
 #[test]
-fn a_jump_forward_does_not_reject_right_timestamps() -> Checked {
+fn a_brief_jump_does_not_move_the_earliest_timestamp_that_is_accepted() -> Checked {
     let run = Run::with_quick_expiry(1, 1)?;
     let configs = [
         ("message.timestamp.type", "CreateTime"),
@@ -312,7 +312,6 @@ fn a_jump_forward_does_not_reject_right_timestamps() -> Checked {
     };
     assert_eq!(run.call(1, &request).responses[0].error_code, 0);
     let now = run.simulation().block_on(async { runtime::wall_clock() });
-    run.step_clocks(30 * DAY_MS);
     let write = |timestamp| {
         let mut builder = BatchBuilder::new(Compression::None);
         let record = NewRecord {
@@ -327,7 +326,11 @@ fn a_jump_forward_does_not_reject_right_timestamps() -> Checked {
         run.call(1, &request).responses[0].partition_responses[0].error_code
     };
     let invalid = types::ErrorCode::InvalidTimestamp.code();
-    assert_eq!([TimestampMs(now.0 - DAY_MS), now].map(write), [invalid, 0]);
+    for by_ms in [30 * DAY_MS, -30 * DAY_MS] {
+        run.step_clocks(by_ms);
+        assert_eq!([TimestampMs(now.0 - DAY_MS), now].map(write), [invalid, 0]);
+        run.step_clocks(-by_ms);
+    }
     Ok(())
 }
 
