@@ -86,12 +86,12 @@ fn start(scratch: &Scratch) -> (Node, Caller) {
     (broker, admin)
 }
 
-/// Asserts that `wait` matches the token bucket's debt: the bytes beyond ten seconds of the rate,
-/// minus the refill since `begun`.
+/// Asserts that `wait` matches the debt in the emptier of the two buckets, minus the refill since
+/// `begun`.
 fn assert_throttle_time(wait: Duration, used: usize, rate: u32, begun: Instant) {
     let used = f64::from(u32::try_from(used).unwrap());
     let rate = f64::from(rate);
-    let max = used / rate - 10.0;
+    let max = ((used / rate - 10.0) / 0.9).min(used / rate - 7.0);
     let min = max - begun.elapsed().as_secs_f64();
     let reported = wait.as_secs_f64();
     assert!(

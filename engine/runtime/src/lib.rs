@@ -124,7 +124,6 @@ pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
 pub use pages::Discard;
-pub use uring::start_clocks;
 pub use payer::{Payer, Stint};
 pub use phase::Phase;
 pub use pool::{PagePool, Piece};
@@ -150,6 +149,7 @@ pub use task::{
 pub use tcp::{Accepted, ChunkWriter, Connection, Listener, Traffic, bind_retrying, connect};
 pub use topology::Cpu;
 pub use uring::CpuMeter;
+pub use uring::start_clocks;
 pub use wakeup::Wakeup;
 pub use walk::Walk;
 pub use watch::Watch;

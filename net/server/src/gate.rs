@@ -1,15 +1,16 @@
 //! Holds a request back before it is read: while its connection is muted, and until the service has
 //! admitted it under the client's quotas.
 //!
-//! A request waits in its socket, so it holds none of the memory that others need. If its client has
-//! closed the connection by then, it is not executed, because the client has sent it again. A
+//! A request waits in its socket, so it holds none of the memory that others need. If the node sees
+//! its client close the connection, it is not executed, because the client has sent it again. A
 //! connection that has carried `acks=0` is the exception, since its client never repeats anything.
 
-use std::pin::pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::{Either, FrameReader};
+use runtime::{Either, FrameReader, Payer, Stint};
 use types::ByteCount;
 use wire::api::ApiKey;
 use wire::frame::LENGTH_SIZE;
@@ -63,10 +64,23 @@ pub(crate) async fn await_turn<S: Service>(
         }
         Ok(())
     });
-    match runtime::race(connection.liveness.draining(), waiting).await {
+    match runtime::race(connection.liveness.draining(), free_of_charge(waiting)).await {
         Either::Left(()) | Either::Right(Ok(())) => Ok(()),
         Either::Right(Err(refusal)) => Err(Error::Refused { request, refusal }),
     }
+}
+
+/// Keeps the client from paying for the checks during a wait, which could prolong its debt for ever.
+fn free_of_charge<F: Future>(mut waiting: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    let mut is_first = true;
+    poll_fn(move |context| {
+        let stint = (!std::mem::take(&mut is_first)).then(Stint::start);
+        let polled = waiting.as_mut().poll(context);
+        if let Some(stint) = stint.filter(|_| polled.is_pending()) {
+            stint.end(&Payer::default());
+        }
+        polled
+    })
 }
 
 /// Tells the session what the start of a frame says, and returns the size of the request's body.

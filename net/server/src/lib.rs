@@ -99,7 +99,9 @@ pub use rejected_batches::RejectedBatches;
 pub use reservation::{Reservation, ResponseBudget};
 pub use runtime::Pacer;
 pub use server::{IncomingConnection, Served, Server};
-pub use service::{Admitting, Arrival, DeferredReply, Outcome, Pass, Reply, Request, Response, Service};
+pub use service::{
+    Admitting, Arrival, DeferredReply, Outcome, Pass, Reply, Request, Response, Service,
+};
 pub use session::{ClientSoftware, Session};
 pub use unauthenticated::{Ended, Ticket, Unauthenticated};
 pub use usage::Counts;

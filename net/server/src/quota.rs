@@ -12,10 +12,10 @@
 //!               └┘ rate
 //! ```
 //!
-//! Over any period `t`, a client can therefore use at most `rate x (WINDOW + t)` plus one request.
-//! Kafka measures over the same window and computes the same throttle time. A bucket that has not
-//! been empty for a while shrinks, so a client that never pauses pays part of its burst back
-//! within its first 30 seconds.
+//! Kafka allows the same burst. A client that added it to its full rate would get a third more than
+//! its quota in 30 seconds, so each key has two buckets, and is throttled only while both overflow.
+//! The one with the whole burst drains a little more slowly, and the other is smaller. Over any 30
+//! seconds, a client can therefore use at most 37 seconds of its rate, plus one request.
 //!
 //! This module has no clock and knows nothing about connections. Invariants:
 //! 1. There are at most `count_max` buckets. An empty bucket is equivalent to no bucket and is
@@ -33,9 +33,11 @@ use types::Monotonic;
 /// filled, and `quota.window.size.seconds` is 1.
 pub const WINDOW: Duration = Duration::from_secs(10);
 
-/// The capacity of a bucket that has not been empty for [`SUSTAINED_AFTER`].
+/// The part of the rate at which the bucket with the whole burst drains.
+const BURST_DRAIN: f64 = 0.9;
+
+/// The capacity of the bucket that drains at the full rate.
 const SUSTAINED_WINDOW: Duration = Duration::from_secs(7);
-const SUSTAINED_AFTER: Duration = Duration::from_secs(15);
 
 /// If no bucket is empty, one in this many is evicted.
 const EVICTION_DIVISOR: usize = 10;
@@ -45,7 +47,7 @@ const EVICTION_DIVISOR: usize = 10;
 pub struct Buckets<K> {
     by_key: BTreeMap<K, Bucket>,
     count_max: usize,
-    /// Replaces [`WINDOW`], and never shrinks.
+    /// The capacity of a single bucket that replaces the two.
     fixed_window: Option<Duration>,
 }
 
@@ -56,8 +58,8 @@ struct Bucket {
     rate: f64,
     /// The time at which `level` was last updated.
     at: Monotonic,
-    /// The last time at which the bucket was empty.
-    emptied: Monotonic,
+    /// The level of the bucket with the whole burst, at the same time.
+    burst_level: f64,
 }
 
 impl<K: Ord + Clone> Buckets<K> {
@@ -90,23 +92,26 @@ impl<K: Ord + Clone> Buckets<K> {
             level: 0.0,
             rate,
             at: now,
-            emptied: now,
+            burst_level: 0.0,
         };
         let bucket = self.by_key.entry(key).or_insert(fresh);
-        let level = bucket.level_at(now);
-        if level <= 0.0 {
-            bucket.emptied = now;
-        }
-        bucket.level = (level + amount).max(0.0);
+        let drained = BURST_DRAIN * bucket.rate * now.since(bucket.at).as_secs_f64();
+        bucket.burst_level = ((bucket.burst_level - drained).max(0.0) + amount).max(0.0);
+        bucket.level = (bucket.level_at(now) + amount).max(0.0);
         bucket.rate = rate;
         bucket.at = now;
-        let is_sustained = now.since(bucket.emptied) >= SUSTAINED_AFTER;
-        let window = if is_sustained {
-            SUSTAINED_WINDOW
-        } else {
-            WINDOW
+        let wait = |level: f64, window: Duration, drain: f64| {
+            let seconds = (level - rate * window.as_secs_f64()) / (rate * drain);
+            Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)
         };
-        bucket.wait(self.fixed_window.unwrap_or(window))
+        match self.fixed_window {
+            Some(window) => wait(bucket.level, window, 1.0),
+            None => wait(bucket.level, SUSTAINED_WINDOW, 1.0).min(wait(
+                bucket.burst_level,
+                WINDOW,
+                BURST_DRAIN,
+            )),
+        }
     }
 
     /// Like [`Self::charge`], unless the key is throttled already. It then fails with the throttle
@@ -153,12 +158,6 @@ impl Bucket {
         // An infinite rate can produce NaN here, which `max` turns into zero (invariant 2).
         (self.level - drained).max(0.0)
     }
-
-    fn wait(&self, window: Duration) -> Duration {
-        let excess = self.level - self.rate * window.as_secs_f64();
-        let seconds = (excess / self.rate).max(0.0);
-        Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
-    }
 }
 
 #[cfg(test)]
@@ -177,9 +176,9 @@ mod tests {
     fn usage_beyond_ten_seconds_of_the_rate_is_throttled() {
         let mut buckets = Buckets::new(10);
         assert_eq!(charge(&mut buckets, 0, 1, 1000.0), Duration::ZERO);
-        assert_eq!(charge(&mut buckets, 0, 1, 50.0), Duration::from_millis(500));
+        assert_eq!(charge(&mut buckets, 0, 1, 45.0), Duration::from_millis(500));
         assert_eq!(
-            charge(&mut buckets, 0, 1, 100.0),
+            charge(&mut buckets, 0, 1, 90.0),
             Duration::from_millis(1500)
         );
         assert_eq!(
@@ -188,8 +187,8 @@ mod tests {
             "each key has its own bucket"
         );
         assert_eq!(charge(&mut buckets, 2, 1, 0.0), Duration::ZERO);
-        assert_eq!(charge(&mut buckets, 2, 1, 50.0), Duration::ZERO);
-        assert_eq!(charge(&mut buckets, 2, 1, 100.0), Duration::from_secs(1));
+        assert_eq!(charge(&mut buckets, 2, 1, 45.0), Duration::ZERO);
+        assert_eq!(charge(&mut buckets, 2, 1, 90.0), Duration::from_secs(1));
     }
 
     #[test]
@@ -207,10 +206,14 @@ mod tests {
 
     #[test]
     fn a_client_that_never_waits_gets_at_most_1_3_times_its_rate_in_30_seconds() {
-        let mut buckets = Buckets::new(10);
-        let times = (0..30_000).map(|ms| Monotonic::from_start(Duration::from_millis(ms)));
-        let accepted = times.filter(|&now| buckets.try_charge(now, 1, 100.0, 200.0).is_ok());
-        assert_eq!(accepted.count() * 200, 3_800);
+        // It first stays just below its rate, so that its burst comes at any point of the period.
+        for modest_ms in (0..30_000).step_by(1_000) {
+            let mut buckets = Buckets::new(10);
+            let attempts = (0..30_000).filter(|ms| *ms >= modest_ms || ms % 2_020 == 0);
+            let times = attempts.map(|ms| Monotonic::from_start(Duration::from_millis(ms)));
+            let accepted = times.filter(|&now| buckets.try_charge(now, 1, 100.0, 200.0).is_ok());
+            assert_eq!(accepted.count() * 200, 3_800, "{modest_ms}");
+        }
     }
 
     #[test]
@@ -227,13 +230,13 @@ mod tests {
     fn a_new_rate_applies_from_now_on() {
         let mut buckets = Buckets::new(10);
         assert_eq!(
-            buckets.charge(second(0), 1, 100.0, 3000.0),
+            buckets.charge(second(0), 1, 100.0, 2800.0),
             Duration::from_secs(20)
         );
         assert_eq!(buckets.charge(second(5), 1, 250.0, 0.0), Duration::ZERO);
         assert_eq!(
             buckets.charge(second(5), 1, 50.0, 0.0),
-            Duration::from_secs(40)
+            Duration::from_secs(39)
         );
     }
 
@@ -270,8 +273,8 @@ mod tests {
         charge(&mut buckets, 5, 200, 1.0);
         assert_eq!(buckets.count(), 19, "two were evicted");
         assert_eq!(
-            charge(&mut buckets, 5, 19, 0.0),
-            Duration::from_secs(5),
+            charge(&mut buckets, 5, 19, 80.0),
+            Duration::from_secs(7),
             "the fullest bucket is kept"
         );
     }

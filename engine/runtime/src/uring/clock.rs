@@ -10,7 +10,8 @@ use super::sys;
 use crate::clock_jumps::Origin;
 
 /// The origin of the monotonic clock, shared by all shards, and the wall clock at that moment.
-static START: LazyLock<(Instant, Origin)> = LazyLock::new(|| (Instant::now(), Origin::new(wall_clock())));
+static START: LazyLock<(Instant, Origin)> =
+    LazyLock::new(|| (Instant::now(), Origin::new(wall_clock())));
 
 /// Reads the time that the process believes. Call this first, because a jump before it is followed.
 pub fn start_clocks() {

@@ -73,6 +73,8 @@ pub(super) struct Mutations<'a> {
     pace: Pace,
     /// The items that go to the controller.
     charged: Vec<Mutation>,
+    /// Whether an item has got `THROTTLING_QUOTA_EXCEEDED`.
+    is_throttled: bool,
 }
 
 impl<'a> Mutations<'a> {
@@ -105,6 +107,7 @@ impl<'a> Mutations<'a> {
             context,
             pace: Pace::Automatic,
             charged: Vec::new(),
+            is_throttled: false,
         }
     }
 
@@ -151,12 +154,12 @@ impl<'a> Mutations<'a> {
         let correction = corrections.sum();
         let meter = &self.context.meter;
         let wait = meter.charge(correction, Terms::Always).await;
-        if matches!(self.pace, Pace::Permissive(_)) {
+        if self.is_throttled || matches!(self.pace, Pace::Permissive(_)) {
             meter.throttle(wait.unwrap_or_default());
         }
     }
 
-    async fn charge(&self, amount: f64, has_paid: &mut bool) -> Result<(), Failure> {
+    async fn charge(&mut self, amount: f64, has_paid: &mut bool) -> Result<(), Failure> {
         let meter = &self.context.meter;
         let terms = match self.pace {
             Pace::Permissive(_) if *has_paid => Terms::Always,
@@ -171,7 +174,7 @@ impl<'a> Mutations<'a> {
                 }
                 Pace::Permissive(_) | Pace::Automatic => ErrorCode::RequestTimedOut,
                 Pace::Strict => {
-                    meter.throttle(debt);
+                    self.is_throttled = true;
                     ErrorCode::ThrottlingQuotaExceeded
                 }
             };

@@ -23,8 +23,13 @@ const HOLD_MAX: Duration = Duration::from_secs(30);
 /// The same for a forwarded request, whose sender gives up after a few seconds.
 const FORWARDED_HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// While a client is in debt for time, a shard serves one of its requests without records in this
-/// interval. It thus still learns its throttle time, and an operator can still change the quota.
+/// Small requests without records ignore a debt of time up to this length. Heartbeats and commits thus
+/// come before the records of their client.
+const OVERDRAFT: Duration = Duration::from_secs(1);
+const SMALL_SIZE_MAX: ByteCount = ByteCount::kib(4);
+
+/// Beyond the overdraft, a shard serves one such request in this interval. The client thus still learns
+/// its throttle time, and an operator can still change the quota.
 const CONTROL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval at which the first request in a line looks at the quotas and the node again.
@@ -104,7 +109,7 @@ pub(crate) async fn admit(
             return Err(Refusal::OverQuota);
         }
         meter.throttle(meter.debt().await);
-    } else if gate.has_slept {
+    } else if gate.has_slept && has_records(key) {
         meter.note_held(runtime::now().since(gate.since));
     }
     Ok(Admitted {
@@ -138,19 +143,18 @@ impl Gate<'_> {
         let Some((quota, tab)) = metered.as_ref().and_then(|it| it.time.as_ref()) else {
             return Ok(None);
         };
-        if has_records(self.key) {
+        // The node that forwards a request has admitted it, and has others waiting behind it.
+        let is_forwarded = self.session.is_forwarded();
+        if has_records(self.key) || (size > SMALL_SIZE_MAX && !is_forwarded) {
             let turn = self.wait(tab.line.acquire(turn_permits(quota))).await?;
-            self.await_time(None).await?;
+            self.await_time(Duration::ZERO, Duration::MAX).await?;
             return Ok(Some(turn));
         }
         let is_opening =
             self.key == ApiKey::ApiVersions && self.session.requests() < OPENING_REQUESTS;
-        // The node that forwards a request has admitted it, and has others waiting behind it.
-        let is_exempt = is_opening || self.session.is_forwarded();
-        if !is_exempt && !self.meter.time_debt().await.is_zero() {
+        if !is_opening && !is_forwarded && self.meter.time_debt().await > OVERDRAFT {
             let _turn = self.wait(tab.control_line.acquire(LINE_PERMITS)).await?;
-            self.await_time(Some(runtime::now().after(CONTROL_INTERVAL)))
-                .await?;
+            self.await_time(OVERDRAFT, CONTROL_INTERVAL).await?;
         }
         Ok(None)
     }
@@ -169,11 +173,12 @@ impl Gate<'_> {
         }
     }
 
-    /// Waits until the client has processing time left, but at most until `latest`.
-    async fn await_time(&mut self, latest: Option<Monotonic>) -> Result<(), GaveUp> {
+    /// Waits until the client's debt of time is within `overdraft`, but at most for `limit`.
+    async fn await_time(&mut self, overdraft: Duration, limit: Duration) -> Result<(), GaveUp> {
+        let began = runtime::now();
         loop {
-            let debt = self.meter.time_debt().await;
-            let debt = latest.map_or(debt, |it| debt.min(it.since(runtime::now())));
+            let debt = self.meter.time_debt().await.saturating_sub(overdraft);
+            let debt = debt.min(limit.saturating_sub(runtime::now().since(began)));
             if debt.is_zero() {
                 return Ok(());
             }

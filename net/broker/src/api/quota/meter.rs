@@ -23,6 +23,9 @@ const FETCH_SECONDS_MAX: f64 = 2.0;
 /// rest of the debt holds back the next request.
 const MUTE_MAX: Duration = Duration::from_secs(30);
 
+/// As in Kafka, the throttle for processing time is short, so that group members keep their sessions.
+const TIME_THROTTLE_MAX: Duration = Duration::from_secs(1);
+
 /// A connection that got records stays muted for up to this much longer than its throttle time, so
 /// that those of its user that got none come first.
 const HEAD_START_MAX: Duration = Duration::from_millis(50);
@@ -211,7 +214,7 @@ impl Meter {
         let Some(metered) = &self.0 else {
             return Duration::ZERO;
         };
-        self.throttle(self.time_debt().await);
+        self.throttle(self.time_debt().await.min(TIME_THROTTLE_MAX));
         metered.throttle.get().saturating_add(metered.held.get())
     }
 
