@@ -179,7 +179,9 @@ def use_tools(tools, files, cluster, mode):
         settings = files.security(mode)["java"]
         settings["sasl.jaas.config"] = f'{MODULES["SCRAM"]} required username="other" password="other";'
         files.write("client.properties", properties(settings))
-        described = tool("org.apache.kafka.tools.ConfigCommand", "--entity-type", "users", "--entity-name", "other", "--describe")
+        described = tool(
+            "org.apache.kafka.tools.ConfigCommand", "--entity-type", "users", "--entity-name", "other", "--describe"
+        )
         expect(f"{mode}=iterations=8192" in described, described)
 
 
