@@ -4,13 +4,17 @@ usage: dead_letters.py RIVERRUN [FOLDER]   saves a light and a dark screenshot o
 """
 
 import json
+import socket
+import struct
 import tempfile
 
 from common import CHROMIUM, HOSTILE, dev, screenshot
-from confluent_kafka import AcknowledgeType, ShareConsumer
 from playwright.sync_api import expect, sync_playwright
 
 KEY = "errors.deadletterqueue"
+# The key and the version of each API.
+METADATA, SHARE_FETCH, SHARE_ACKNOWLEDGE = (3, 12), (78, 2), (79, 2)
+RELEASE, REJECT = 2, 3
 
 
 def prepare(run):
@@ -18,16 +22,29 @@ def prepare(run):
     run("topic create jobs -p 1")
     configs = "share.auto.offset.reset=earliest share.delivery.count.limit=2"
     run(f"config set --group workers {configs} {KEY}.topic.name=dlq.jobs {KEY}.copy.record.enable=true")
+    run("produce jobs", ["fine"])
+    run("consume jobs --share-group workers -n 1")
     run("produce jobs -k order-7 -H trace=a1", ["malformed", "crashes"])
-    settings = {"bootstrap.servers": run.broker, "group.id": "workers", "share.acknowledgement.mode": "explicit"}
-    consumer, deliveries = ShareConsumer(settings), 0
-    consumer.subscribe(["jobs"])
-    while deliveries < 3:
-        for job in consumer.poll(1.0):
-            deliveries += 1
-            consumer.acknowledge(job, AcknowledgeType.RELEASE if job.offset() else AcknowledgeType.REJECT)
-        consumer.commit_sync()
-    consumer.close()
+    host, port = run.broker.rsplit(":", 1)
+    with socket.create_connection((host, int(port)), timeout=30) as connection:
+        # The group's ID and the member's, and then partition 0 of the topic.
+        names = b"\x08workers\x02a"
+        metadata = call(connection, METADATA, b"\2" + bytes(16) + b"\5jobs\0\0\0\0")
+        topic = b"\2" + metadata.partition(b"\5jobs")[2][:16] + b"\2" + bytes(4)
+        for step, (offset, verdict) in enumerate([(1, REJECT), (2, RELEASE), (2, RELEASE)]):
+            limits = struct.pack(">iiiiiib?", 2 * step, 20_000, 1, 1 << 20, 1, 1, 1, False)
+            call(connection, SHARE_FETCH, names + limits + topic + b"\1\0\0\1\0")
+            batch = b"\2" + struct.pack(">qqBb", offset, offset, 2, verdict) + bytes(4)
+            call(connection, SHARE_ACKNOWLEDGE, names + struct.pack(">i?", 2 * step + 1, False) + topic + batch)
+
+
+def call(connection, api, body):
+    """Sends a request in a flexible version. The Python client of these tests has no share consumer."""
+    frame = struct.pack(">hhihb", *api, 1, 0, 0) + body
+    connection.sendall(struct.pack(">i", len(frame)) + frame)
+    with connection.makefile("rb") as stream:
+        (size,) = struct.unpack(">i", stream.read(4))
+        return stream.read(size)
 
 
 def check(page, run, admin):
@@ -41,8 +58,8 @@ def check(page, run, admin):
 
     page.goto(f"{admin}/#/topic/dlq.jobs")
     sources = [
-        "delivery limit from jobs, partition 0, offset 1, in group workers, at attempt 2",
-        "rejected from jobs, partition 0, offset 0, in group workers, at attempt 1",
+        "delivery limit from jobs, partition 0, offset 2, in group workers, at attempt 2",
+        "rejected from jobs, partition 0, offset 1, in group workers, at attempt 1",
     ]
     expect(page.locator(".dead-letter")).to_have_text(sources)
     expect(page.locator(".record").first).to_contain_text("trace: a1")
