@@ -39,6 +39,7 @@
 //! deleted topic must leave no objects.
 
 mod admin;
+mod copies;
 mod dead_letters;
 mod feeder;
 mod group;

@@ -8,7 +8,8 @@ use runtime::{Queue, TaskGroup};
 use wire::messages::{fetch, list_offsets};
 
 use super::admin::Admin;
-use super::dead_letters::{self, Copies, PARTITION_COUNT};
+use super::copies::{Copies, collect};
+use super::dead_letters::PARTITION_COUNT;
 use super::feeder;
 use super::group::Group;
 use super::records::{Entry, decode};
@@ -168,7 +169,7 @@ async fn read_copies(caller: &mut Caller, group: &Group) -> Result<Copies, Strin
             pause(&mut caller.rng, 5, 50).await;
         }
         for index in 0..PARTITION_COUNT {
-            let take = |bytes: &[u8]| dead_letters::collect(group, index, bytes, &mut copies);
+            let take = |bytes: &[u8]| collect(group, index, bytes, &mut copies);
             Box::pin(read(caller, (letters.topic, index), take)).await?;
         }
     }
