@@ -3,17 +3,18 @@
 //! Comments refer to the rules of docs/decisions/0083-dead-letter-topics.md by their numbers.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::{Queue, race};
+use runtime::{Payer, Queue, race};
 use share::{DeadLetter, Fate, STORE_WAIT_MAX, Ticket};
 use types::{Offset, OffsetRange, TopicPartition};
 
 use super::buffer::Buffer;
 use super::led::Led;
-use super::letters::{Envelope, pack};
+use super::letters::{DECOMPRESSED_SIZE, Envelope, pack};
 use super::service::Shares;
 use super::target::{self, Target};
 use crate::admin::auto_create::create_for_dead_letters;
@@ -33,6 +34,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A new leader may not have all the metadata of its predecessor yet.
 const GIVE_UP_DELAY: Duration = Duration::from_secs(5);
 
+/// A large source batch is decompressed again for each batch of dead letters and after each failure.
+/// A shard does that for a user at 64 MiB per second, because no quota covers it.
+const REPEAT_TIME_PER_MIB: Duration = Duration::from_micros(15_625);
+
 struct Copier {
     shares: Rc<Shares>,
     led: Rc<Led>,
@@ -42,6 +47,8 @@ struct Copier {
     /// The revision of the metadata and the log start offset for which `passed` is valid.
     passed_at: (u64, Offset),
     letters_max: usize,
+    /// The bytes that the last attempt has decompressed.
+    decompressed: usize,
 }
 
 /// Starts the task unless it is running.
@@ -56,6 +63,7 @@ pub(super) fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
         passed_reason: String::new(),
         passed_at: (0, Offset::ZERO),
         letters_max: LETTERS_MAX,
+        decompressed: 0,
     };
     let led = Rc::clone(led);
     shares.shard.tasks.spawn(Queue::Latency, async move {
@@ -70,6 +78,7 @@ impl Copier {
     async fn run(mut self) {
         let (led, mut backoff) = (Rc::clone(&self.led), BACKOFF_MIN);
         while led.machine.borrow().has_dead_letters() {
+            self.pace().await;
             let result = self.attempt().await;
             (led.is_blocked).set(result.is_err() || !self.passed.is_empty());
             let Err(reason) = result else {
@@ -88,6 +97,26 @@ impl Copier {
             runtime::sleep(backoff).await;
             backoff = (2 * backoff).min(BACKOFF_MAX);
         }
+    }
+
+    async fn pace(&mut self) {
+        let decompressed = std::mem::take(&mut self.decompressed);
+        if decompressed <= DECOMPRESSED_SIZE {
+            return;
+        }
+        let time = REPEAT_TIME_PER_MIB * u32::try_from(decompressed >> 20).unwrap_or(u32::MAX);
+        let (now, owner) = (
+            runtime::now(),
+            target::owner(&self.led.shard, &self.led.group),
+        );
+        let until = {
+            let mut repeats = self.shares.repeats.borrow_mut();
+            repeats.retain(|_, until| *until > now);
+            let until = repeats.entry(owner).or_insert(now);
+            *until = until.after(time);
+            *until
+        };
+        runtime::sleep_until(until).await;
     }
 
     /// Copies one batch. Fails with the reason why it has made no progress.
@@ -150,7 +179,11 @@ impl Copier {
             letters.retain(|it| it.offset < end);
         }
         let packing = move || pack(&envelope, &letters, &batches);
-        let packed = self.led.shard.blocking_work.run(packing).await;
+        let payer = Payer::of(target::owner(&self.led.shard, &self.led.group));
+        let packed = payer
+            .scope(pin!(self.led.shard.blocking_work.run(packing)))
+            .await;
+        self.decompressed = packed.decompressed;
         for (offset, why) in packed.refused {
             self.pass(offset, &why);
         }

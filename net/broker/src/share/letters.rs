@@ -23,7 +23,7 @@ const HOPS_MAX: u32 = 5;
 const BATCH_SIZE: usize = 256 << 10;
 
 /// No further batch is decompressed once this much has been.
-const DECOMPRESSED_SIZE: usize = 4 << 20;
+pub(super) const DECOMPRESSED_SIZE: usize = 4 << 20;
 
 /// The number of a record's own headers that can be copied. Each takes far more memory than bytes.
 const HEADERS_MAX: usize = 65_536;
@@ -51,6 +51,8 @@ pub(super) struct Packed {
     pub(super) fates: Vec<(Offset, Fate)>,
     /// The records that cannot be copied, each with the reason.
     pub(super) refused: Vec<(Offset, String)>,
+    /// The bytes that were decompressed, or may have been.
+    pub(super) decompressed: usize,
 }
 
 /// Decides about the first of `letters` and as many others as fit. One that is in none of the
@@ -79,7 +81,7 @@ pub(super) fn pack(
         match packer.add_batch(bytes) {
             Ok(size) => decompressed += size,
             Err(error) => {
-                decompressed = usize::MAX;
+                decompressed += DECOMPRESSED_SIZE_MAX.as_usize();
                 while let Some(letter) = packer.next_below(offsets.end) {
                     packer.refuse(letter, error.to_string());
                 }
@@ -94,6 +96,7 @@ pub(super) fn pack(
     let batch = (!is_empty).then(|| packer.builder.build().expect("`push` has checked the size"));
     Packed {
         batch,
+        decompressed,
         ..packer.packed
     }
 }
@@ -136,7 +139,8 @@ impl Packer<'_> {
     /// Decides about the next letter, or ends the batch.
     fn add(&mut self, letter: DeadLetter, record: Option<&Record<'_>>) {
         let envelope = self.envelope;
-        let hops = (envelope.counts_hops).then(|| record.map_or(0, hops).saturating_add(1));
+        // The count of a deleted record is unknown, and starting again could loop for ever.
+        let hops = (envelope.counts_hops).then(|| record.map_or(HOPS_MAX, hops).saturating_add(1));
         if hops > Some(HOPS_MAX) {
             return self.settle(letter, Fate::GivenUp);
         }
@@ -255,8 +259,8 @@ mod tests {
         (OffsetRange { start, end }, bytes.into())
     }
 
-    fn packed(size_max: usize, offsets: &[u32], batches: &[(OffsetRange, Bytes)]) -> Packed {
-        let envelope = Envelope {
+    fn envelope(size_max: usize) -> Envelope {
+        Envelope {
             group: "g".parse().unwrap(),
             topic: "t".parse().unwrap(),
             partition: PartitionIndex::ZERO,
@@ -264,14 +268,21 @@ mod tests {
             counts_hops: false,
             size_max,
             now: TimestampMs(2),
-        };
+        }
+    }
+
+    fn packed(size_max: usize, offsets: &[u32], batches: &[(OffsetRange, Bytes)]) -> Packed {
+        packed_in(&envelope(size_max), offsets, batches)
+    }
+
+    fn packed_in(envelope: &Envelope, offsets: &[u32], batches: &[(OffsetRange, Bytes)]) -> Packed {
         let letter = |&it| DeadLetter {
             offset: at(it),
             cause: Cause::Rejected,
             delivery_count: 1,
         };
         let letters: Vec<_> = offsets.iter().map(letter).collect();
-        pack(&envelope, &letters, batches)
+        pack(envelope, &letters, batches)
     }
 
     fn value_sizes(packed: &Packed) -> Vec<Option<usize>> {
@@ -290,6 +301,16 @@ mod tests {
         let is_empty = |it: &(Offset, Fate)| it.1 == Fate::CopiedEmpty;
         let empty: Vec<_> = all.fates.iter().map(is_empty).collect();
         assert_eq!(empty, [true, false, true, false, true]);
+    }
+
+    #[test]
+    fn a_deleted_dead_letter_makes_no_further_hop() {
+        let envelope = Envelope {
+            counts_hops: true,
+            ..envelope(10_000)
+        };
+        let all = packed_in(&envelope, &[0, 1], &[source(1, &[10])]);
+        assert_eq!(all.fates, [(at(0), Fate::GivenUp), (at(1), Fate::Copied)]);
     }
 
     #[test]

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use coordinator::GroupId;
 use runtime::{Queue, join_all, race};
-use types::{NodeId, Principal, TopicPartition};
+use types::{NodeId, TopicPartition};
 use wire::cluster::shares::{Resume, Resumed, SharePartition};
 
 use super::driver::find_or_start;
 use super::service::Shares;
+use super::target::owner;
 use crate::api::partition_id;
 use crate::coordinators::CallKind;
 
@@ -89,6 +90,6 @@ impl Shares {
 
 /// Starts a share-partition if this shard leads it. Returns whether the pool has no room for it.
 fn resume(shares: &Rc<Shares>, group: &GroupId, id: TopicPartition) -> bool {
-    let memory = shares.memory.allowance(group, &Principal::ANONYMOUS);
+    let memory = shares.memory.allowance(group, &owner(&shares.shard, group));
     matches!(find_or_start(shares, group, id, &memory), Ok(None))
 }

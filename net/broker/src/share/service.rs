@@ -50,6 +50,8 @@ pub(crate) struct Shares {
     /// The counts of each group, and the time of their last change.
     pub(super) counts: RefCell<BTreeMap<GroupId, (GroupCounts, Monotonic)>>,
     pub(super) copies: Semaphore,
+    /// The time until which each user has paid for decompressing large batches again.
+    pub(super) repeats: RefCell<BTreeMap<types::Principal, Monotonic>>,
     /// The time before which no leader is asked to resume its dead letters, or `None` during a call.
     pub(super) next_resume: Cell<Option<Monotonic>>,
     pub(super) store_times: RefCell<Latencies>,
@@ -78,6 +80,7 @@ impl Shares {
             old_leader: Cell::new(None),
             counts: RefCell::default(),
             copies: Semaphore::new(COPIES_MAX),
+            repeats: RefCell::default(),
             next_resume: Cell::new(Some(Monotonic::ZERO)),
             store_times: RefCell::default(),
             warnings: LogRateLimiter::default(),

@@ -10,11 +10,12 @@ use config::dead_letters::{self, GROUP_ENABLE, OWNER, TOPIC_NAME};
 use config::{NodeConfig, TopicConfig};
 use controller::Image;
 use controller::image::Configs;
+use coordinator::GroupId;
 use record::{Invalid, Keys};
 use runtime::Queue;
 use storage::{AppendError, FirstSequence};
 use types::limits::FRAME_SIZE_MAX;
-use types::{ByteCount, PartitionIndex, TopicPartition};
+use types::{ByteCount, PartitionIndex, Principal, TopicPartition};
 use wire::cluster::shares::{AppendDeadLetters, AppendedDeadLetters};
 
 use super::led::Led;
@@ -86,6 +87,14 @@ pub(super) fn find(led: &Led) -> Result<Target, String> {
         now: runtime::stamp_time(),
     };
     Ok(Target::Found(target, envelope))
+}
+
+/// Returns the user toward whose shares a group's dead letters count.
+pub(super) fn owner(shard: &Shard, group: &GroupId) -> Principal {
+    let image = shard.image();
+    let text = (image.group_configs(group.as_str())).and_then(|it| it.get(OWNER));
+    let owner = text.and_then(|it| Caller::of_stored(&shard.config, it));
+    owner.map_or(Principal::ANONYMOUS, |it| it.principal)
 }
 
 /// Checks that the client which has set the configs could make the copy itself.

@@ -3,6 +3,7 @@
 use client::admin::{Config, ConfigChange, ConfigResource};
 use client::blocking::{Admin, Cluster, Peer};
 use client::{BrokerError, Error};
+use config::dead_letters::{COPY_RECORD, TOPIC_NAME};
 use mirror::Side;
 use wire::messages::describe_configs::RESOURCE_GROUP;
 use wire::messages::list_config_resources;
@@ -77,6 +78,10 @@ fn changes(group: &str, theirs: Vec<Config>, ours: &[Config]) -> Vec<ConfigChang
         let reason = match ours.iter().find(|it| it.name == name) {
             Some(it) if it.value == value => continue,
             Some(_) if name == OFFSET_RESET => "it could make the group run finished jobs again",
+            // The copies would have the permissions of this command, and not of their owner.
+            Some(_) if [TOPIC_NAME, COPY_RECORD].contains(&name.as_str()) => {
+                "dead letters are written with the permissions of the user who sets it"
+            }
             Some(_) => {
                 changes.push(ConfigChange { name, value });
                 continue;
@@ -100,4 +105,33 @@ pub(super) fn copy(target: &mut Cluster, missing: &[GroupConfigs]) -> Result<(),
         result = result.and(altered);
     }
     Ok(result?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn configs_that_would_repeat_jobs_or_borrow_permissions_are_left_out() {
+        let names = [
+            OFFSET_RESET,
+            TOPIC_NAME,
+            COPY_RECORD,
+            "share.isolation.level",
+        ];
+        let configs = |value: &str| {
+            names.map(|name| Config {
+                name: name.to_owned(),
+                value: Some(value.to_owned()),
+                is_own: true,
+                source: client::admin::ConfigSource::Default,
+                default: None,
+                is_read_only: false,
+                is_secret: false,
+            })
+        };
+        let changes = changes("g", configs("theirs").into(), &configs("ours"));
+        let changed: Vec<_> = changes.iter().map(|it| it.name.as_str()).collect();
+        assert_eq!(changed, names[3..]);
+    }
 }
