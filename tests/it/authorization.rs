@@ -257,10 +257,10 @@ fn cluster_action_may_empty_the_cleanup_policy_of_a_mirror_and_alter_nothing_els
 }
 
 #[test]
-fn a_malformed_config_resource_is_invalid_even_without_permission() {
+fn only_the_type_of_a_config_resource_is_checked_before_the_permission() {
     let scratch = Scratch::new("acl-order");
     let (_broker, mut caller) = restricted(scratch.path(), &[(TOPIC, DESCRIBE)]);
-    for (resource_type, name, want) in [(99, "1", 42), (4, "9", 42), (4, "1", 31)] {
+    for (resource_type, name, want) in [(99, "1", 42), (4, "9", 31), (4, "1", 31)] {
         let resources = vec![msg!(alter_configs::Resource {
             resource_type,
             resource_name: name.to_owned()
