@@ -341,8 +341,8 @@ mod tests {
             diff(key, "", [&side(left), &side(right)], &[], &mut found);
             !found.is_empty()
         };
-        assert!(!differ(7, 30) && !differ(58, 58));
-        assert!(differ(30, 7) && differ(7, 58) && differ(58, 30));
+        assert!(!differ(7, 33) && !differ(58, 58));
+        assert!(differ(33, 7) && differ(7, 58) && differ(58, 33));
     }
 
     #[test]
