@@ -12,11 +12,11 @@ use crate::checkers::Checked;
 use crate::harness::driver::Driver as _;
 use crate::harness::link::Link;
 
-/// In bytes per second. A request has a little over 100 bytes.
+/// In bytes per second. A request has 92 bytes.
 const RATE: u32 = 200;
 
 /// The most records that 1.3 times the rate allows in 30 seconds.
-const RECORDS_MAX: i64 = 78;
+const RECORDS_MAX: i64 = 84;
 
 const CONNECTIONS: i64 = 50;
 const REQUESTS: i64 = 4;
@@ -74,7 +74,10 @@ impl Run {
 fn records_without_acknowledgement_keep_to_the_quota_and_all_arrive() -> Checked {
     for seed in 0..3 {
         let run = Run::with_quota(seed)?;
-        drop(run.flood(0));
+        for link in run.flood(0) {
+            let (_, _reader, mut writer) = link.into_parts();
+            run.simulation().block_on(writer.close()).unwrap();
+        }
         let stored = run.stored_after(30);
         assert!(
             (RECORDS_MAX / 2..=RECORDS_MAX).contains(&stored),
