@@ -109,7 +109,7 @@ both_backends!(
         for bytes in [&small, &large, &small, &large] {
             append_durably(&node.log(0), bytes).await;
         }
-        node.close().await;
+        node.close_without_replay().await;
         let second = 2 * small.len() + large.len();
         let middle = u64::try_from(second + large.len() / 2).unwrap();
         flip(&only_segment(&dir, 0), middle).await;

@@ -201,7 +201,7 @@ both_backends!(
             let end = copy(&log, &batches.concat().into()).await.unwrap();
             log.durable_to(end).await.unwrap();
         }
-        node.close().await;
+        node.close_without_replay().await;
         flip(&only_segment(&dir, 0), 3 * ByteCount::of(&all[0]).0 + 500).await;
 
         let node = open().await.unwrap();
@@ -228,7 +228,7 @@ both_backends!(
             let end = node.log(0).copy(bytes, NOW).unwrap();
             node.log(0).durable_to(end).await.unwrap();
         }
-        node.close().await;
+        node.close_without_replay().await;
         flip(&only_segment(&dir, 0), BASE_OFFSET).await;
 
         let node = Node::open_with(&dir, StoreOptions::default(), 1, config());

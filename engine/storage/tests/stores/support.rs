@@ -156,6 +156,16 @@ impl Node {
         self.dir.close_clean().await.unwrap();
     }
 
+    /// Like [`Self::close`], for a new node with the default options whose segment is damaged next.
+    /// Until its journal has a second file, the next start would replay the first and undo the damage.
+    pub(crate) async fn close_without_replay(self) {
+        let size = 2 * StoreOptions::default().journal_file_size.0;
+        while self.store.metrics().journal_size_bytes < size {
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        self.close().await;
+    }
+
     /// Drops the node without flushing, like a killed process.
     pub(crate) fn kill(self) {
         drop(self);
