@@ -314,7 +314,7 @@ fn whoever_sets_the_topic_must_be_able_to_make_the_copy() {
     let topic = |name| (acls::TOPIC.0, acls::TOPIC.1, name);
     let group = (acls::GROUP.0, acls::GROUP.1, GROUP);
     let allow = |queue: &Queue, permission| {
-        grant(&mut Caller::new(queue.addresses[0], "admin"), permission)
+        grant(&mut Caller::new(queue.addresses[0], "admin"), permission);
     };
     let queue = Queue::new("dead-rights", ADMIN);
     queue.run(&format!("config set --group {GROUP} {NAME}=dlq.other"));

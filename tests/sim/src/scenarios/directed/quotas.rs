@@ -75,7 +75,7 @@ fn records_without_acknowledgement_keep_to_the_quota_and_all_arrive() -> Checked
     for seed in 0..3 {
         let run = Run::with_quota(seed)?;
         for link in run.flood(0) {
-            let (_, _reader, mut writer) = link.into_parts();
+            let (_, _reader, writer) = link.into_parts();
             run.simulation().block_on(writer.close()).unwrap();
         }
         let stored = run.stored_after(30);
