@@ -69,7 +69,7 @@ pub fn stamp_time() -> TimestampMs {
     time_bounds().latest
 }
 
-/// What the shards of a process start from.
+/// The state of the wall clock that the shards of a process start from.
 pub(crate) struct Origin {
     wall: TimestampMs,
     logged: Arc<AtomicI64>,

@@ -22,7 +22,7 @@ pub fn exceeds_strict_share(own: usize, total: usize, limit: usize) -> bool {
     own > limit.saturating_sub(total).saturating_mul(PARTS - 1)
 }
 
-/// What each user holds of `N` resources.
+/// The amounts of `N` resources that each user holds.
 ///
 /// The caller keeps the totals. The anonymous user holds whatever no other user does, so a cluster
 /// without logins stores nothing here.

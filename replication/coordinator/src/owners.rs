@@ -6,7 +6,7 @@ use types::{Principal, Shares};
 
 use crate::text::GroupId;
 
-/// What one group uses.
+/// The resources that one group uses.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
     pub(crate) weight: usize,

@@ -36,7 +36,7 @@ impl Memory {
     }
 }
 
-/// What each user holds: IDs, their bytes, and the bytes of their partitions.
+/// The holdings of each user: IDs, their bytes, and the bytes of their partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     totals: [usize; 3],

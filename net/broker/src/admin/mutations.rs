@@ -22,7 +22,7 @@ const THROTTLED: &str = "The throttling quota has been exceeded.";
 
 const SHARE_USED: &str = "the user has its share of the cluster's topics or partitions";
 
-/// What one item of a request changes.
+/// The changes that one item of a request makes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Mutation {
     pub(super) new_topics: usize,

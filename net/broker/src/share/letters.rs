@@ -31,7 +31,7 @@ const HEADERS_MAX: usize = 65_536;
 /// More than the lengths and deltas of a record or a header take.
 const FRAMING_SIZE: usize = 32;
 
-/// What the dead letters of one batch have in common.
+/// The properties that the dead letters of one batch have in common.
 pub(super) struct Envelope {
     pub(super) group: GroupId,
     pub(super) topic: TopicName,

@@ -33,7 +33,7 @@ const APPEND_TIME_MAX: Duration = Duration::from_secs(5);
 /// The largest batch that fits into a call.
 const BATCH_SIZE_MAX: ByteCount = ByteCount(FRAME_SIZE_MAX.0 - 1_024);
 
-/// What the metadata says about the destination of dead letters.
+/// The destination of dead letters, according to the metadata.
 pub(super) enum Target {
     /// The group has no dead-letter topic.
     None,

@@ -19,7 +19,7 @@ const WAITING_MAX: usize = 32;
 /// Only one query reads records at a time. That of a second user may wait for it on a worker.
 const READERS_MAX: usize = 2;
 
-/// What the order of queries depends on.
+/// The inputs that decide the order of queries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ticket {
     pub(super) user: Principal,

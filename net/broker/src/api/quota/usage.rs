@@ -37,7 +37,7 @@ pub(crate) struct Usage {
     tabs_max: Cell<usize>,
 }
 
-/// What the requests of one user under one quota share on a shard.
+/// The state that the requests of one user under one quota share on a shard.
 pub(super) struct Tab {
     /// It outlives the requests, so a client that disconnects still pays with its next one.
     pub(super) payer: Payer,
