@@ -34,9 +34,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A new leader may not have all the metadata of its predecessor yet.
 const GIVE_UP_DELAY: Duration = Duration::from_secs(5);
 
-/// A large source batch is decompressed again for each batch of dead letters and after each failure.
-/// A shard does that for a user at 64 MiB per second, because no quota covers it.
-const REPEAT_TIME_PER_MIB: Duration = Duration::from_micros(15_625);
+/// A source batch is decompressed again for each batch of dead letters and after each failure.
+/// A shard does that for a user at this rate, because no quota covers it.
+const REPEAT_BYTES_PER_SECOND: u64 = 64 << 20;
 
 struct Copier {
     shares: Rc<Shares>,
@@ -47,8 +47,16 @@ struct Copier {
     /// The revision of the metadata and the log start offset for which `passed` is valid.
     passed_at: (u64, Offset),
     letters_max: usize,
-    /// The bytes that the last attempt has decompressed.
-    decompressed: usize,
+    /// The time that the last attempt costs the group's owner.
+    debt: Duration,
+}
+
+/// Small batches are free if they finish a record, so that a working group never waits for blocked ones.
+fn debt(decompressed: usize, has_finished: bool) -> Duration {
+    if has_finished && decompressed <= DECOMPRESSED_SIZE {
+        return Duration::ZERO;
+    }
+    Duration::from_micros(decompressed as u64 * 1_000_000 / REPEAT_BYTES_PER_SECOND)
 }
 
 /// Starts the task unless it is running.
@@ -63,7 +71,7 @@ pub(super) fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
         passed_reason: String::new(),
         passed_at: (0, Offset::ZERO),
         letters_max: LETTERS_MAX,
-        decompressed: 0,
+        debt: Duration::ZERO,
     };
     let led = Rc::clone(led);
     shares.shard.tasks.spawn(Queue::Latency, async move {
@@ -100,11 +108,10 @@ impl Copier {
     }
 
     async fn pace(&mut self) {
-        let decompressed = std::mem::take(&mut self.decompressed);
-        if decompressed <= DECOMPRESSED_SIZE {
+        let time = std::mem::take(&mut self.debt);
+        if time.is_zero() {
             return;
         }
-        let time = REPEAT_TIME_PER_MIB * u32::try_from(decompressed >> 20).unwrap_or(u32::MAX);
         let (now, owner) = (
             runtime::now(),
             target::owner(&self.led.shard, &self.led.group),
@@ -183,7 +190,7 @@ impl Copier {
         let packed = payer
             .scope(pin!(self.led.shard.blocking_work.run(packing)))
             .await;
-        self.decompressed = packed.decompressed;
+        self.debt = debt(packed.decompressed, false);
         for (offset, why) in packed.refused {
             self.pass(offset, &why);
         }
@@ -213,6 +220,7 @@ impl Copier {
             }
         }
         self.letters_max = (self.letters_max + 1).min(LETTERS_MAX);
+        self.debt = debt(packed.decompressed, !packed.fates.is_empty());
         self.finish(ticket, &packed.fates);
         Ok(())
     }
@@ -242,5 +250,17 @@ impl Copier {
         (self.led.machine.borrow_mut()).finish_copy(now, ticket, fates);
         self.shares.count(&self.led, now);
         self.led.settle();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_small_batch_that_finishes_a_record_is_free() {
+        assert_eq!(debt(4 << 20, true), Duration::ZERO);
+        assert_eq!(debt(8 << 20, true), Duration::from_millis(125));
+        assert_eq!(debt(512 << 10, false), Duration::from_micros(7_812));
     }
 }
