@@ -31,7 +31,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: part
-          image: riverrun:0.7.0
+          image: riverrun:0.8.0
           # With a single stream, no message can end up inside the result's line in the log.
           command:
             - sh
