@@ -257,3 +257,23 @@ fn the_clients_are_listed_with_the_busiest_first() {
     assert_eq!(by_address["clients"].as_array().unwrap().len(), 1);
     assert_eq!(by_address["clients"][0]["errors"], connects);
 }
+
+#[test]
+fn a_client_whose_request_waits_in_its_socket_is_throttled() {
+    let fixture = Fixture::new("incident-held");
+    let address = fixture.broker.address();
+    let mut greedy = Caller::new(address, "greedy");
+    create_topic(&mut greedy, "t", 1);
+    fixture.run_ok("quota set --user ANONYMOUS producer_byte_rate=1");
+    greedy.call(&produce_request("t", &[0; 5000]), 9);
+    wait_for("the waiting client to be listed as throttled", || {
+        let mut held = Caller::new(address, "held");
+        held.send(&produce_request("t", b"x"), 9);
+        let listing = fixture.json("clients -o json");
+        assert!(!held.has_response() || held.try_receive::<m::produce::Request>(9).is_none());
+        such_that(listing, |it| {
+            let mut rows = it["clients"].as_array().unwrap().iter();
+            rows.any(|it| it["client_id"] == "held" && it["throttled"] == true)
+        })
+    });
+}

@@ -228,7 +228,7 @@ impl Clients {
             load.connections = 1;
             load.port = Some(session.peer().port());
             load.software = session.software();
-            load.is_throttled |= session.muted_until() > now;
+            load.is_throttled |= session.is_throttled(now);
             let key = ClientKey::of(&session).grouped(grouping);
             *rows.entry(key).or_default() += load;
             runtime::yield_if_due().await;

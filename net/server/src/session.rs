@@ -41,6 +41,7 @@ pub struct Session {
     is_closed_by_client: Cell<bool>,
     omits_acks: Cell<bool>,
     muted_until: Cell<Monotonic>,
+    held_until: Cell<Monotonic>,
     remote_streak: Cell<Option<RemoteStreak>>,
     has_affinity: Cell<bool>,
     moves_to: Cell<Option<ShardId>>,
@@ -86,6 +87,7 @@ impl Session {
             is_closed_by_client: Cell::new(false),
             omits_acks: Cell::new(false),
             muted_until: Cell::new(Monotonic::ZERO),
+            held_until: Cell::new(Monotonic::ZERO),
             remote_streak: Cell::new(None),
             has_affinity: Cell::new(false),
             moves_to: Cell::new(None),
@@ -328,6 +330,16 @@ impl Session {
     /// Returns the end of the latest mute, or [`Monotonic::ZERO`] if there has been none.
     pub fn muted_until(&self) -> Monotonic {
         self.muted_until.get()
+    }
+
+    /// Records that a quota keeps a request waiting, and will look at it again before `until`.
+    pub fn note_held(&self, until: Monotonic) {
+        self.held_until.set(until);
+    }
+
+    /// Returns whether a quota has muted the connection or keeps a request waiting.
+    pub(crate) fn is_throttled(&self, now: Monotonic) -> bool {
+        self.muted_until.get().max(self.held_until.get()) > now
     }
 
     /// Counts a request and records its client ID.

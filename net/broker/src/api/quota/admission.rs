@@ -209,8 +209,9 @@ impl Gate<'_> {
         }
     }
 
-    /// Checks that the request should keep waiting.
+    /// Shows operators that the request waits, and checks that it should keep waiting.
     fn check(&self) -> Result<(), GaveUp> {
+        (self.session).note_held(runtime::now().after(2 * LINE_CHECK_INTERVAL));
         let limit = match self.arrival {
             Some(arrival) if !arrival.is_refusable() => return Ok(()),
             Some(arrival) if arrival.is_abandoned() => return Err(GaveUp),
