@@ -341,8 +341,8 @@ node_keys! {
     producer_expiry: Duration = "producer.id.expiration.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("86400000");
     /// The maximum number of idempotent producers tracked per shard, summed over its partitions.
-    /// Each takes about 300 bytes. At the limit, the partition with the most producers evicts its
-    /// least recently active one.
+    /// Each takes up to 600 bytes. At the limit, the user or else the partition with the most
+    /// producers loses its least recently active one.
     producers_max: usize = "producer.ids.max",
         Kind::Integer { min: 1000, max: COUNT_MAX }, None, Some("200000");
     /// How often the broker checks for segments that retention can delete.

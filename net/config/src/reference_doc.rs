@@ -156,7 +156,7 @@ Kafka's remaining broker configs are read-only: a request that changes one fails
 ";
 
 const OTHERS: &str = "
-Consumer groups have [three configs](groups.md), share groups have [nine](queues.md#configure-a-group), and client
+Consumer groups have [three configs](groups.md), share groups have [eleven](queues.md#configure-a-group), and client
 metrics have none. The [loggers](incidents.md#log-more) of a broker start at the level in `logging.level`.
 ";
 

@@ -107,7 +107,7 @@ struct Arguments {
     /// Simulate a cluster with several topics and with operators
     #[arg(long)]
     operations: bool,
-    /// Simulate transactional clients on one or three nodes
+    /// Simulate transactional clients on one to six nodes
     #[arg(long)]
     transactions: bool,
     /// Simulate share groups beside transactional clients

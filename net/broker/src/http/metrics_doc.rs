@@ -56,7 +56,8 @@ doubling and omits the empty ones, and `riverrun_replica_bytes_total` has the sh
 | `listener` | the name of a listener, or `admin` for the admin port |
 | `store` | `keystore` or `truststore` |
 | `pool` | the [memory pool](limits.md#memory) |
-| `state` | the state of the brokers |
+| `state` | the state of the brokers or groups |
+| `peer` | the ID of the other node of a faulty link |
 | `node`, `cause` | the ID of a node, and the [cause of its fault](operating.md#a-node-with-a-fault) |
 | `quota` | the quota type, such as `producer_byte_rate` |
 | `operation` | the request to the object store: `put`, `get`, `list` or `delete` |
