@@ -4,7 +4,7 @@
   bench/versus-kafka release            prints the tables of the saved results
   bench/versus-kafka release --write    puts them into README.md and docs/, and the raw results into bench/results/
 
-A measurement needs a quiet machine, root, Java 17, Maven, OpenSSL, 30 GiB of disk and about two hours. It saves each
+A measurement needs a quiet machine, root, Java 17, Maven, OpenSSL, 30 GiB of disk and about an hour. It saves each
 load when it ends, and the same command continues with the missing ones. The exit code is 3 if a load has a doubt, such
 as a late generator, which the tables state too. docs/fair-benchmark.md has the method.
 """
@@ -74,7 +74,7 @@ def main() -> None:
     add("--data", type=lambda it: Path(it).resolve(), default=TARGET, help="where the brokers write (default: target)")
     add("--loads", nargs="+", choices=LOADS, metavar="LOAD", help="measure these, even if they are saved: %(choices)s")
     add("--pairs", type=positive, default=6, help="runs of each side; an interval needs 6 (default: 6)")
-    add("--seconds", type=positive, default=20, help="duration of a run (default: 20)")
+    add("--seconds", type=positive, default=10, help="duration of a run (default: 10)")
     add("--warm-up", type=positive, default=600, help="the most seconds for Kafka's cost to get flat (default: 600)")
     add("--retries", type=int, default=2, help="runs of a load to repeat because the generator was late (default: 2)")
     add("--normal-priority", action="store_true", help="do not give the generator real-time priority at fixed rates")

@@ -12,17 +12,18 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from rows.processes import ROOT, Cluster, cpu_seconds, kafka, node, process, run, succeeds, tls_settings, wait_for
+from rows.processes import ROOT, Cluster, cpu_seconds, kafka, process, run, server, succeeds, tls_settings, wait_for
 
-from .loads import CURVE_RATES, KAFKA, RIVERRUN, SYNCING, Load
+from .loads import CATCH_UP_GROUPS, CURVE_RATES, DURABILITY, KAFKA, RIVERRUN, SINGLES, TOPIC_CONFIGS, Load
 from .raw import Measured, Run, cost, is_flat, kept_up, was_late
 
 GIB, PF_KTHREAD = 1 << 30, 0x200000
+LEAD_IN_SECONDS = 1
 # Both settings only shorten the time between two runs.
 NO_JOIN_DELAY = "group.initial.rebalance.delay.ms=0"
 KAFKA_SETTINGS = (NO_JOIN_DELAY, "log.segment.delete.delay.ms=200")
-# The cost of a new JVM rests on plateaus, so it gets at least this many runs of load.
-NEW_JVM_RUNS = 18
+# The cost of a new JVM rests on plateaus, so it gets at least this many seconds of load.
+NEW_JVM_SECONDS = 180
 
 
 def kernel_threads() -> dict[str, float]:
@@ -50,7 +51,7 @@ class Brokers:
     options: Namespace
     clusters: dict[str, Cluster]
     client: list[str | Path]
-    warm_up_runs: int = 0
+    warm_up_seconds: int = 0
 
     def measure(self, load: Load) -> Measured:
         measured, retries = Measured(load, []), self.options.retries
@@ -70,16 +71,14 @@ class Brokers:
 
     def warm_up(self, measured: Measured) -> None:
         load, seconds = measured.load, max(1, self.options.seconds // 2)
-        for side in (it for it in (RIVERRUN, KAFKA, SYNCING) if it in load.sides):
-            if load.command.startswith("fetch"):
-                self.generate(side, f"produce --topic history --bytes {100 * seconds}MiB --seconds 240")
+        for side in load.sides:
             # At a low rate, Kafka's cost would look flat long before its code is compiled.
-            self.add_run(measured, "first", side, None if load.has_curve else load.rate, seconds)
+            self.add_run(measured, "first", side, None if load.command.startswith(SINGLES) else load.rate, seconds)
         for side in load.peers:
             for _ in range(max(1, self.options.warm_up // seconds)):
                 self.add_run(measured, "warm-up", side, load.rate, seconds)
-                self.warm_up_runs += 1
-                if self.warm_up_runs >= NEW_JVM_RUNS and is_flat(measured.of("warm-up", side)):
+                self.warm_up_seconds += seconds
+                if self.warm_up_seconds >= NEW_JVM_SECONDS and is_flat(measured.of("warm-up", side)):
                     break
         self.add_run(measured, "warm-up", RIVERRUN, load.rate, seconds)
 
@@ -89,27 +88,30 @@ class Brokers:
             for _ in range(max(1, self.options.pairs // 2)):
                 sides.reverse()
                 for side in sides:
-                    self.add_run(measured, "curve", side, rate, max(1, self.options.seconds // 6))
+                    self.add_run(measured, "curve", side, rate, min(3, self.options.seconds))
             sides = [it for it in sides if measured.point(it, rate)]
 
     def add_run(self, measured: Measured, phase: str, side: str, rate: int | None, seconds: int) -> Run:
         load, topic = measured.load, f"versus-{time.time_ns()}"
-        words, lead_in = f"{load.command} --seconds {seconds}", 0
-        if not load.command.startswith("fetch"):
-            lead_in = 1
-            words += f" --rate {rate or 'max'} --warm-up {lead_in}"
+        words = f"{load.command} --seconds {seconds} --rate {rate or 'max'} --warm-up {LEAD_IN_SECONDS}"
         if has_topic := load.command.startswith("run"):
             # The generator would delete a topic of its own, whose dirty pages the kernel then never writes.
             words += f" --topic {topic} --replication-factor {load.nodes} --no-read-back"
-            words += " --topic-config flush.messages=1" * (side == SYNCING)
-        if load.has_curve and not rate:
+            words += "".join(f" --topic-config {it}" for it in TOPIC_CONFIGS.get(side, ()))
+        if load.has_backlog and rate:
+            words += f" --backlog {CATCH_UP_GROUPS * rate * seconds}KiB"
+        if load.command.startswith(SINGLES) and not rate:
             # A closed loop would otherwise fill its batches.
             words += " --batch-size 100"
         self.settle()
         before = kernel_threads()
-        result = self.generate(side, words, is_paced=rate is not None)
-        kernel = write_back(before) * seconds / (seconds + lead_in)
+        result = self.generate(side, words, is_paced=rate is not None and not load.has_backlog)
+        ended = time.monotonic()
+        kernel = write_back(before) * seconds / (seconds + LEAD_IN_SECONDS)
+        result["write_back_s"] = round(time.monotonic() - ended, 3)
         if has_topic:
+            if (label := result["topic"].get("durability")) != DURABILITY[side]:
+                sys.exit(f"versus-kafka: the durability of {side} is {label}")
             run(self.options.riverrun, "topic", "delete", topic, "-b", self.cluster(side).address, *self.client)
         found = {"phase": phase, "side": side, "rate": rate, "planned_s": seconds, **extract(result, load.unit, kernel)}
         measured.runs.append(found)
@@ -119,7 +121,7 @@ class Brokers:
             sys.exit(f"versus-kafka: {side} has completed no work")
         return found
 
-    def generate(self, side: str, words: str, is_paced: bool = False) -> Run:
+    def generate(self, side: str, words: str, is_paced: bool) -> Run:
         cluster = self.cluster(side)
         priority = ["chrt", "--fifo", "1"] if is_paced and not self.options.normal_priority else []
         target = ["--broker", cluster.address, "--pid", ",".join(map(str, cluster.pids)), *self.client]
@@ -159,7 +161,11 @@ def extract(result: Run, unit: str, kernel_cpu_s: float) -> Run:
         "written_gib": result["broker"]["storage_write_bytes"] / GIB,
     }
     found: Run = {name: float(f"{value:.6g}") for name, value in figures.items()}
-    found |= {it: result[it] for it in ("date", "records", "batches", "requests", "slip") if it in result}
+    found |= {
+        it: result[it]
+        for it in ("date", "records", "batches", "requests", "slip", "backlog", "write_back_s")
+        if it in result
+    }
     for name in ("latency", "end_to_end"):
         if result.get(name):
             found[f"{name}_us"] = {it: round(result[name][f"{it}_us"]) for it in ("p50", "p99", "p999", "max")}
@@ -178,7 +184,7 @@ def brokers(options: Namespace, nodes: int, has_tls: bool) -> Iterator[Brokers]:
             settings += [it for it in (*flags, *client[1].read_text().splitlines()) if it.startswith("ssl.")]
             settings.append("listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT")
         if nodes == 1:
-            own = node(options.riverrun, home, "--set", NO_JOIN_DELAY, *flags)
+            own = server(options.riverrun, options.bench, home, ["--set", NO_JOIN_DELAY, *flags], client)
             peer = kafka(options.bench, home, settings, client)
         else:
             own, peer = cluster(options, home / "riverrun", NO_JOIN_DELAY), cluster(options, home / "kafka", *settings)

@@ -9,15 +9,22 @@ from statistics import median
 from published import chart, lines, pages
 from published.pages import number, paragraph, ratio, table
 
-from .loads import KAFKA, KAFKA_AGAIN, LOADS, RIVERRUN, RIVERRUN_AGAIN, SYNCING, Load
+from .loads import GROUPS, KAFKA, LOADS, MAIN_LOADS, RIVERRUN, SYNCING, Load
 from .raw import FLAT_RUNS, Measured, Raw, Run, cost, is_flat, kept_up, was_late
 
-RAW, CHART, CURVES = "bench/results/versus-kafka.jsonl", "performance.svg", "latency.svg"
-CPU, THROUGHPUT, BROKER_CPU = "CPU time", "throughput", "CPU time without kernel threads"
-P50 = "p50 latency"
-LATENCIES = (P50, "p99 latency", "p50 acknowledgement", "p99 acknowledgement")
-# The README's rows compare at equal durability first, and then with the defaults.
-SUMMARY = (("synced", SYNCING), ("singles-16", SYNCING), ("singles-16", KAFKA), ("openmessaging", KAFKA))
+RAW, CHART, CURVES = ("bench/results/versus-kafka.jsonl", "performance.svg", "latency.svg")
+CPU, THROUGHPUT, BROKER_CPU = ("CPU time", "throughput", "CPU time without kernel threads")
+CATCH_UP, P50, P99 = "time to catch up", "p50 latency", "p99 latency"
+COSTS = (CPU, BROKER_CPU, THROUGHPUT, CATCH_UP)
+LATENCIES = (P50, P99, "p50 acknowledgement", "p99 acknowledgement")
+# The README's rows, each with its load and figure. The worst loss is added unless it is among them.
+SUMMARY = {
+    "highest throughput (higher is better)": ("throughput", THROUGHPUT),
+    "CPU time at a fixed rate": ("openmessaging", CPU),
+    "p50 latency at that rate": ("openmessaging", P50),
+    "p99 latency at that rate": ("openmessaging", P99),
+    "time for three groups to catch up": ("catch-up", CATCH_UP),
+}
 # A JIT compiler can rest on a plateau, so Kafka's cost must not fall by more than this after the warm-up either.
 DRIFT_FACTOR = 1.1
 # The share of one core that the hypervisor may take away in the median run.
@@ -40,6 +47,8 @@ def figures(load: Load) -> dict[str, tuple[str, Callable[[Run], float]]]:
     }
     if not load.rate:
         return found | {THROUGHPUT: ("MiB/s", lambda it: it["work"] * 1024 / it["seconds"])}
+    if load.has_backlog:
+        return found | {CATCH_UP: ("s", lambda it: it["backlog"]["drain_s"])}
     keys = ["latency_us"] if load.unit == "commit" else ["end_to_end_us", "latency_us"]
     for name, key in zip(("latency", "acknowledgement"), keys):
         found |= {f"{it} {name}": ("ms", milliseconds(key, it)) for it in ("p50", "p99")}
@@ -52,16 +61,20 @@ def milliseconds(key: str, percentile: str) -> Callable[[Run], float]:
 
 @dataclass
 class Row:
+    name: str
     measured: Measured
-    sides: tuple[str, str]
+    group: str
+
+    @property
+    def sides(self) -> tuple[str, str]:
+        return GROUPS[self.group]
 
     def title(self) -> str:
         load = self.measured.load
         return f"{load.title}, {f'{load.rate:,}/s' if load.rate else 'full speed'}"
 
     def label(self) -> str:
-        suffix = {KAFKA: "", SYNCING: ", both syncing"}.get(self.sides[1], f", {self.sides[0]} against itself")
-        return self.title() + suffix
+        return f"{self.title()} ({self.group})"
 
     def mark(self) -> str:
         return " †" * bool(doubts(self.measured, self.sides))
@@ -75,81 +88,93 @@ class Row:
     def ratios(self, name: str) -> list[float]:
         return [a / b for a, b in zip(*self.values(name))]
 
-    def is_worse(self, name: str) -> bool:
+    def loss(self, name: str) -> float:
+        """Returns the factor by which Kafka is better, which is below 1 if riverrun is."""
         factor = median(self.ratios(name))
-        return self.sides[1] in (KAFKA, SYNCING) and (factor < 1 if name == THROUGHPUT else factor > 1)
+        return 1 / factor if name == THROUGHPUT else factor
 
     def is_tie(self, name: str) -> bool:
         bounds = interval(self.ratios(name))
         return not bounds or bounds[0] <= 1 <= bounds[1]
 
+    def has_failed_alone(self) -> bool:
+        return self.behind() == [self.sides[0]]
+
     def is_lost(self, name: str) -> bool:
-        return name in figures(self.measured.load) and self.is_worse(name) and not self.is_tie(name)
+        return name in figures(self.measured.load) and self.loss(name) > 1 and not self.is_tie(name)
 
     def bar(self, name: str) -> chart.Bar | None:
-        if self.behind() or name not in figures(self.measured.load):
-            return None
-        return chart.Bar(1 / median(self.ratios(name)), self.is_tie(name))
+        color = chart.TEXT if self.is_tie(name) else chart.WORSE if self.is_lost(name) else chart.BETTER
+        return None if self.behind() else chart.Bar(median(self.ratios(name)), color)
+
+    def emphasize(self, name: str, text: str) -> str:
+        return f"*{text}*" if self.is_tie(name) else f"**{text}**" if self.is_lost(name) else text
 
     def cell(self, name: str) -> str:
         own, peer = (number(median(it)) for it in self.values(name))
         bounds = interval(self.ratios(name))
         factor = f"{ratio(median(self.ratios(name)))} ({'–'.join(map(ratio, bounds)) if bounds else 'no interval'})"
-        if self.is_tie(name):
-            factor = f"*{factor}*"
-        elif self.is_worse(name):
-            factor = f"**{factor}**"
-        return f"{own} / {peer} {figures(self.measured.load)[name][0]}<br>{factor}"
+        return f"{own} / {peer} {figures(self.measured.load)[name][0]}<br>{self.emphasize(name, factor)}"
 
     def cells(self, names: tuple[str, ...]) -> list[str]:
-        label = self.label() + self.mark()
+        first = [self.group, self.title() + self.mark()]
         if self.behind():
             runs = [run for it in self.behind() for run in self.measured.of("pair", it)]
             count = sum(not kept_up(it) for it in runs)
-            return [label, f"{' and '.join(self.behind())} did not keep up in {count} of {len(runs)} runs"]
-        return [label, *(self.cell(it) if it in figures(self.measured.load) else "" for it in names)]
+            return [*first, f"{' and '.join(self.behind())} did not keep up in {count} of {len(runs)} runs"]
+        return [*first, *(self.cell(it) if it in figures(self.measured.load) else "" for it in names)]
 
-    def summary(self) -> list[str]:
-        """Returns the README's cells, with one number in each. A median that is clearly lower is bold."""
-        first = [self.title() + self.mark(), "both" if self.sides[1] == SYNCING else "only riverrun"]
+    def summary(self, name: str) -> str:
         if self.behind():
-            return [*first, *self.cells(())[1:]]
-        medians = [f"{number(median(it))} ms" for it in self.values(P50)]
-        if not self.is_tie(P50):
-            winner = int(self.is_worse(P50))
-            medians[winner] = f"**{medians[winner]}**"
-        return [*first, *medians, ratio(median(self.ratios(CPU)))]
+            return f"{' and '.join(it.split()[0] for it in self.behind())} failed a run †"
+        return self.emphasize(name, ratio(median(self.ratios(name)))) + self.mark()
 
 
-def rows(raw: Raw, *pairs: tuple[str, str]) -> list[Row]:
-    pairs = pairs or ((RIVERRUN, KAFKA), (RIVERRUN, SYNCING))
-    return [Row(it, sides) for it in raw.loads.values() for sides in pairs if sides[1] in it.load.sides]
+def rows(raw: Raw) -> list[Row]:
+    names = [it for it in MAIN_LOADS if it in raw.loads] + [it for it in reversed(raw.loads) if it not in MAIN_LOADS]
+    every = (Row(name, raw.loads[name], group) for group in GROUPS for name in names)
+    return [it for it in every if set(it.sides) <= set(it.measured.load.sides)]
 
 
-def headline_rows(raw: Raw) -> list[Row]:
-    """The README and the chart omit a doubtful row, unless Kafka wins anything in it or a broker fell behind."""
-    return [
-        it
-        for it in rows(raw)
-        if not doubts(it.measured, it.sides) or it.behind() or any(map(it.is_worse, figures(it.measured.load)))
-    ]
+def losses(raw: Raw) -> list[tuple[Row, str]]:
+    """Returns each figure in which Kafka is clearly better, and one for each load that only Kafka sustained."""
+    names = [it for it in (*COSTS, *LATENCIES) if it != BROKER_CPU]
+    failed = [(it, CPU) for it in rows(raw) if it.has_failed_alone()]
+    return failed + [(row, name) for row in rows(raw) if not row.behind() for name in names if row.is_lost(name)]
+
+
+def headlines(raw: Raw) -> dict[str, tuple[str, list[Row | None]]]:
+    """Returns the README's lines, each with its figure and its row in every group."""
+    shown = dict(SUMMARY)
+    if lost := losses(raw):
+        row, name = max(lost, key=lambda it: math.inf if it[0].has_failed_alone() else it[0].loss(it[1]))
+        if (row.name, name) not in shown.values():
+            shown[f"worst loss: {name} of {row.title()}"] = (row.name, name)
+    found = {(it.name, it.group): it for it in rows(raw)}
+    return {label: (name, [found.get((load, it)) for it in GROUPS]) for label, (load, name) in shown.items()}
 
 
 def summary(raw: Raw) -> str:
     """The table is a selection, so a sentence counts Kafka's wins in all rows."""
-    eligible = headline_rows(raw)
-    shown = [it for name, peer in SUMMARY for it in eligible if it.measured is raw.loads.get(name) and peer in it.sides]
-    shown += [it for it in eligible if it.behind() and it not in shown]
-    headings = ["load", "who syncs", "riverrun's p50", "Kafka's p50", "riverrun's CPU time, Kafka = 1"]
-    compared = [it for it in rows(raw) if not it.behind()]
-    counts = {name: sum(it.is_lost(name) for it in compared) for name in (CPU, THROUGHPUT, *LATENCIES)}
-    wins = [f"{name} in {count}" for name, count in counts.items() if count]
-    listed = " and ".join(filter(None, [", ".join(wins[:-1]), *wins[-1:]])) or "result in none"
+    body = [
+        [label, *(it.summary(name) if it else "" for it in groups)] for label, (name, groups) in headlines(raw).items()
+    ]
     notes = paragraph(
-        f"Of [all {len(rows(raw))} comparisons](docs/PERFORMANCE.md#against-kafka), Kafka has the better {listed}.",
-        "A † marks a row with a doubt." * any(it.mark() for it in shown),
+        "Bold marks a win for Kafka, and italics a difference within the noise.",
+        *["A † marks a doubt about the runs."] * any("†" in cell for it in body for cell in it),
+        f"Kafka wins at least one figure in {len({row.label() for row, _ in losses(raw)})} of",
+        f"[all {len(rows(raw))} comparisons](docs/PERFORMANCE.md#against-kafka).",
     )
-    return f"{table(headings, (it.summary() for it in shown))}\n\n{notes}"
+    return f"{table(['riverrun, with Kafka as 1', *GROUPS], body)}\n\n{notes}"
+
+
+def bars(raw: Raw) -> str:
+    shown = headlines(raw)
+    panels = {
+        group: [row.bar(name) if (row := groups[column]) else None for name, groups in shown.values()]
+        for column, group in enumerate(GROUPS)
+    }
+    return chart.draw(list(shown), panels)
 
 
 def was_warm(measured: Measured, side: str) -> bool:
@@ -190,24 +215,23 @@ def parts(raw: Raw) -> dict[str, str]:
         f"shared those cores and one disk. A cell has the medians of riverrun / Kafka over {setup['pairs']} pairs of",
         f"runs of {setup['seconds']} s, and the median ratio with its 95 % interval. It is bold if Kafka is better,",
         "and italic if the runs cannot tell the brokers apart. CPU time includes the kernel's writeback.",
-        'riverrun syncs before it acknowledges, and Kafka does so only in the rows marked "both syncing".',
     )
-    every = rows(raw) + rows(raw, (RIVERRUN, RIVERRUN_AGAIN), (KAFKA, KAFKA_AGAIN))
-    costs = (CPU, BROKER_CPU, THROUGHPUT)
+    every = rows(raw)
     doubted = [f"- {it.label()}: {'; '.join(doubts(it.measured, it.sides))}." for it in every if it.mark()]
     details = [
-        f"![The factors between the brokers in CPU time and median latency]({CHART})",
         legend,
-        table(["load", *costs], (it.cells(costs) for it in every)),
+        table(["durability", "load", *COSTS], (it.cells(COSTS) for it in every)),
         "The loads with a fixed rate have these latencies:",
-        table(["load", *LATENCIES], (it.cells(LATENCIES) for it in every if it.measured.load.rate)),
+        table(
+            ["durability", "load", *LATENCIES],
+            (it.cells(LATENCIES) for it in every if P50 in figures(it.measured.load)),
+        ),
         *(["A † marks a row with a doubt:", "\n".join(doubted)] if doubted else []),
         f"![The latency of single records against their rate]({CURVES})",
     ]
     method = paragraph(
-        f"These are medians of {setup['pairs']} runs of {setup['version']} and {setup['kafka'].split(' on ')[0]} on a",
-        f"{setup['cores']}-core {'VM' if setup['virtual'] else 'machine'}, with latency measured from producer to",
-        "consumer. Both have their default settings, apart from the one that makes Kafka sync.",
+        f"The ratios are medians of {setup['pairs']} pairs of runs of {setup['version']} and",
+        f"{setup['kafka'].split(' on ')[0]} on a {setup['cores']}-core {'VM' if setup['virtual'] else 'machine'}.",
     )
     checks = ["load", "Kafka's CPU time in each warm-up run", "in each measured run"]
     checks += ["generator's cores", "repeated runs", "doubts"]
@@ -220,7 +244,7 @@ def parts(raw: Raw) -> dict[str, str]:
 
 
 def curves(raw: Raw) -> str:
-    loads = [it for it in reversed(raw.loads.values()) if it.load.has_curve]
+    loads = [it for it in raw.loads.values() if it.load.has_curve]
     runs = [run for it in loads for run in it.runs if run["phase"] == "curve"]
     rates = sorted({it["rate"] for it in runs})
 
@@ -238,16 +262,14 @@ def curves(raw: Raw) -> str:
         f"The generator was late in {sum(was_late(it) for it in runs if kept_up(it))} of the "
         f"{sum(map(kept_up, runs))} sustained runs. Its delay counts as latency.",
     ]
-    panels = [[panel(it, percentile) for it in loads] for percentile in ("p50", "p99")]
+    panels = [[panel(it, percentile) for percentile in ("p50", "p99")] for it in loads]
     return lines.draw("End-to-end latency against throughput", notes, "records a second", rates, panels)
 
 
 def write(raw: Raw, root: Path) -> None:
     if missing := [it for it in LOADS if it not in raw.loads]:
         raise SystemExit(f"versus-kafka: these loads are not measured: {', '.join(missing)}")
-    shown = headline_rows(raw)
-    panels = {name: [it.bar(name) for it in shown] for name in (CPU, P50)}
     pages.fill(root, parts(raw))
-    (root / "docs" / CHART).write_text(chart.draw([it.label() for it in shown], panels))
+    (root / "docs" / CHART).write_text(bars(raw))
     (root / "docs" / CURVES).write_text(curves(raw))
     raw.write(root / RAW)

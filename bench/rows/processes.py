@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests"))
-from launcher import REPLICATED, Dev, Nodes
+from launcher import REPLICATED, Dev, Nodes, reserve_address
 
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = os.environ.get("RIVERRUN_TOOLS", Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "riverrun-ci")
@@ -73,6 +73,21 @@ def node(binary, parent, *flags, data=None, **options):
 
 
 @contextmanager
+def server(binary: Path, bench: Path, home: Path, flags: Sequence[str], client: Sequence[object]) -> Iterator[Cluster]:
+    """Runs a single node with the defaults of `serve`, whose cache is much larger than that of `dev`."""
+    address = reserve_address()
+    listen = f"listen={'SSL://' if client else ''}{address}"
+    words = [binary, "serve", *flags, "--set", listen, "--set", f"data.dir={home}/data"]
+    with Path(home, "log").open("w") as log, process(*words, stdout=log, stderr=log) as child:
+        wait_for_broker("riverrun", bench, address, client)
+        yield Cluster(address, [child.pid])
+
+
+def wait_for_broker(name: str, bench: Path, address: str, client: Sequence[object]) -> None:
+    wait_for(name, lambda: succeeds(bench, "idle", "-b", address, "--connections", 1, "--seconds", 0, *client))
+
+
+@contextmanager
 def three_nodes(binary, parent, cores=1, settings=(), **options):
     common = {**REPLICATED, "cores": cores, **dict(it.split("=", 1) for it in settings)}
     with (
@@ -94,7 +109,7 @@ def kafka(bench: Path, parent: Path, settings: Sequence[str] = (), client: Seque
     properties = "\n".join(["log.segment.delete.delay.ms=1000", *settings])
     with process(*words, properties, cwd=ROOT, stdout=subprocess.PIPE) as shell:
         pid, address = shell.stdout.readline().decode().split()
-        wait_for("Kafka", lambda: succeeds(bench, "idle", "-b", address, "--connections", 1, "--seconds", 0, *client))
+        wait_for_broker("Kafka", bench, address, client)
         yield Cluster(address, [int(pid)])
 
 
