@@ -260,7 +260,8 @@ class Soak(Commands):
             time.sleep(self.rng.uniform(3, 3 + self.round_seconds / 20))
 
     def finish_upgrade(self) -> None:
-        expect(self.features() == self.first_features, "the metadata level has risen by itself")
+        found = self.features()
+        expect(found == self.first_features, f"the levels were {self.first_features}, and are now {found}")
         print(f"    from {self.first_features}: {self.run_ok('cluster', 'upgrade')}", end="", flush=True)
 
     def verify_mirror(self) -> None:
@@ -315,7 +316,9 @@ class Soak(Commands):
         return sum(local for local, first in starts if local > first)
 
     def features(self) -> dict[str, int]:
-        return {it["name"]: it["level"] for it in self.json("cluster", "describe")["features"]}
+        """Omits `metadata.version`, which is not stored: each release reports that of the Kafka which it matches."""
+        listed = self.json("cluster", "describe")["features"]
+        return {it["name"]: it["level"] for it in listed if it["name"] != "metadata.version"}
 
     def json(self, *words: object) -> Any:
         return json.loads(self.run_ok(*words, "-o", "json"))
