@@ -51,7 +51,7 @@ struct Copier {
     debt: Duration,
 }
 
-/// Small batches are free if they finish a record, so that a working group never waits for blocked ones.
+/// A small batch is free if it finishes a record, so that blocked groups seldom delay working ones.
 fn debt(decompressed: usize, has_finished: bool) -> Duration {
     if has_finished && decompressed <= DECOMPRESSED_SIZE {
         return Duration::ZERO;
