@@ -12,8 +12,8 @@ from published.pages import number, paragraph, ratio, table
 from .loads import GROUPS, KAFKA, LOADS, MAIN_LOADS, RIVERRUN, SYNCING, Load
 from .raw import FLAT_RUNS, Measured, Raw, Run, cost, is_flat, kept_up, was_late
 
-RAW, CHART, CURVES = ("bench/results/versus-kafka.jsonl", "performance.svg", "latency.svg")
-CPU, THROUGHPUT, BROKER_CPU = ("CPU time", "throughput", "CPU time without kernel threads")
+RAW, CHART, CURVES = "bench/results/versus-kafka.jsonl", "performance.svg", "latency.svg"
+CPU, THROUGHPUT, BROKER_CPU = "CPU time", "throughput", "CPU time without kernel threads"
 CATCH_UP, P50, P99 = "time to catch up", "p50 latency", "p99 latency"
 COSTS = (CPU, BROKER_CPU, THROUGHPUT, CATCH_UP)
 LATENCIES = (P50, P99, "p50 acknowledgement", "p99 acknowledgement")
