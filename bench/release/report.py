@@ -19,7 +19,7 @@ COSTS = (CPU, BROKER_CPU, THROUGHPUT, CATCH_UP)
 LATENCIES = (P50, P99, "p50 acknowledgement", "p99 acknowledgement")
 # The README's rows, each with its load and figure. The worst loss is added unless it is among them.
 SUMMARY = {
-    "highest throughput (higher is better)": ("throughput", THROUGHPUT),
+    "highest produce throughput (higher is better)": ("throughput", THROUGHPUT),
     "CPU time at a fixed rate": ("openmessaging", CPU),
     "p50 latency at that rate": ("openmessaging", P50),
     "p99 latency at that rate": ("openmessaging", P99),
@@ -27,6 +27,8 @@ SUMMARY = {
 }
 # A JIT compiler can rest on a plateau, so Kafka's cost must not fall by more than this after the warm-up either.
 DRIFT_FACTOR = 1.1
+# A larger rise is more than noise, and means that the pairs treat Kafka worse than its warm-up did.
+RISE_FACTOR = 1.25
 # The share of one core that the hypervisor may take away in the median run.
 MAX_STEAL = 0.1
 
@@ -177,10 +179,14 @@ def bars(raw: Raw) -> str:
     return chart.draw(list(shown), panels)
 
 
+def drift(measured: Measured, side: str) -> float:
+    """Returns the cost at the end of the pairs, with that at the end of the warm-up as 1."""
+    before, after = (median(map(cost, measured.of(it, side)[-FLAT_RUNS:])) for it in ("warm-up", "pair"))
+    return after / before
+
+
 def was_warm(measured: Measured, side: str) -> bool:
-    warm_up = measured.of("warm-up", side)
-    before, after = (median(map(cost, it[-FLAT_RUNS:])) for it in (warm_up, measured.of("pair", side)))
-    return is_flat(warm_up) and before <= DRIFT_FACTOR * after
+    return is_flat(measured.of("warm-up", side)) and DRIFT_FACTOR * drift(measured, side) >= 1
 
 
 def doubts(measured: Measured, sides: tuple[str, ...] = ()) -> list[str]:
@@ -189,8 +195,11 @@ def doubts(measured: Measured, sides: tuple[str, ...] = ()) -> list[str]:
     # The hypervisor may hinder only one broker, which a median over both would hide.
     steal, hindered = max((median(it["steal_s"] / it["seconds"] for it in measured.of("pair", of)), of) for of in sides)
     late, behind = sum(map(was_late, runs)), sum(not kept_up(it) for it in runs)
+    peers = [it for it in measured.load.peers if it in sides]
+    rise = max(drift(measured, it) for it in peers)
     found = {
-        "Kafka's cost was not flat": not all(was_warm(measured, it) for it in measured.load.peers if it in sides),
+        "Kafka's cost was not flat": not all(was_warm(measured, it) for it in peers),
+        f"Kafka's cost was {rise:.1f} times that of its warm-up": rise > RISE_FACTOR,
         f"the hypervisor took {steal:.2f} cores from {hindered}": steal > MAX_STEAL,
         f"the generator was late in {late} of {len(runs)} runs": late,
         f"a broker fell behind or failed requests in {behind} of {len(runs)} runs": behind,

@@ -49,6 +49,12 @@ class Report(unittest.TestCase):
             it["broker_cpu_s"] = 0.1
         self.assertEqual(report.doubts(self.tls), ["Kafka's cost was not flat"])
 
+    def test_a_cost_that_rises_after_the_warm_up_is_a_doubt(self) -> None:
+        for cpu, expected in ((1.8, []), (3, ["Kafka's cost was 1.5 times that of its warm-up"])):
+            for it in self.tls.of("pair", KAFKA):
+                it["broker_cpu_s"] = cpu
+            self.assertEqual(report.doubts(self.tls), expected)
+
     def test_an_overloaded_warm_up_and_a_busy_host_are_doubts(self) -> None:
         measured = self.raw.loads["replicated"]
         measured.of("warm-up", SYNCING)[-1]["seconds"] = 22
