@@ -43,6 +43,11 @@ impl DeadLetters {
         })
     }
 
+    /// Returns whether only the copier's own sync makes a dead letter durable.
+    pub(super) fn is_unsynced(self) -> bool {
+        self.durability == "os"
+    }
+
     /// Creates the topic late, and then breaks and repairs it until the run finishes.
     pub(super) async fn disturb(self, mut caller: Caller) {
         while !caller.is_finishing() {
@@ -59,17 +64,19 @@ impl DeadLetters {
 
     /// Makes one attempt to give the group a topic that takes its dead letters.
     pub(super) async fn repair(self, caller: &mut Caller) {
-        let configs = vec![create_topics::Config {
-            name: "durability".to_owned(),
-            value: Some(self.durability.to_owned()),
-        }];
+        let config = |(name, value): (&str, &str)| create_topics::Config {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        };
+        // Within the usual 50 ms, a power failure would hardly ever find a copy that lacks its sync.
+        let configs = [("durability", self.durability), ("flush.ms", "60000")].map(config);
         let create = create_topics::Request {
             topics: vec![create_topics::Topic {
                 name: self.topic.to_owned(),
                 num_partitions: PARTITION_COUNT,
                 replication_factor: -1,
                 assignments: Vec::new(),
-                configs,
+                configs: configs.into(),
             }],
             timeout_ms: 1_000,
             validate_only: false,

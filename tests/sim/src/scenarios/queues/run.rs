@@ -111,6 +111,9 @@ fn interrupt_store(run: &mut Run) -> Checked {
 }
 
 fn step(run: &mut Run, queues: &Queues) -> Checked {
+    if queues.unsynced_reject_count().is_some() && run.rng.percent(50) {
+        lose_dead_letter(run, queues)?;
+    }
     match run.rng.index(16) {
         0 | 1 => lose_write(run, queues),
         2 => elect_uncleanly(run),
@@ -137,6 +140,17 @@ fn lose_write(run: &mut Run, queues: &Queues) -> Checked {
     run.wait(0, 500)?;
     run.cluster.start(node);
     Ok(())
+}
+
+/// Lets all nodes lose power soon after a record was rejected, whose copy goes to an unsynced topic.
+fn lose_dead_letter(run: &mut Run, queues: &Queues) -> Checked {
+    let before = queues.unsynced_reject_count();
+    let has_rejected = || queues.unsynced_reject_count() > before;
+    let _timed_out = (run.simulation()).run_until(Duration::from_secs(2), has_rejected);
+    run.wait(0, 200)?;
+    let injection = run.cluster.draw(NodeId(1), Fault::Blackout);
+    run.suffer(injection)?;
+    run.heal()
 }
 
 /// Lets a node fall behind, and elects it for the partitions of [`LOSSY_JOBS`] that it shares with

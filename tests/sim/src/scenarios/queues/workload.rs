@@ -53,6 +53,16 @@ impl Queues {
         self.fed.sole_count.get()
     }
 
+    /// Returns the number of rejected records whose dead letters go to a topic with `durability=os`,
+    /// or `None` if no group has such a topic.
+    pub(super) fn unsynced_reject_count(&self) -> Option<usize> {
+        let groups = self.groups.iter();
+        let groups = groups.filter(|it| it.choices.dead_letters.is_some_and(|it| it.is_unsynced()));
+        groups
+            .map(|it| it.rejected.borrow().len())
+            .reduce(|a, b| a + b)
+    }
+
     /// Starts a host that runs the clients until the run finishes. The topics must exist.
     pub(super) fn start(&self, cluster: &Cluster) {
         self.shared.context.begin();
