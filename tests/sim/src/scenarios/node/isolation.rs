@@ -70,8 +70,9 @@ pub(super) fn single_node(simulation: &Rc<Simulation>, rng: &Rng) -> Cluster {
     })
 }
 
-/// Executes an isolation run.
-pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+/// Executes an isolation run. Markers have memory of their own, so they wait for a hung directory
+/// only if the node `restarts` before the faults, and must first read the state of each log.
+pub(super) fn run(seed: u64, restarts: bool, verbosity: Verbosity) -> Outcome {
     let simulation = Rc::new(Simulation::new(seed));
     let mut rng = Rng::new(seed).fork();
     simulation.set_network(NetworkPlan {
@@ -88,7 +89,22 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     broker.configure(config);
     broker.start(shards);
     let checked = broker.wait_ready().and_then(|()| {
-        simulation.block_on(Box::pin(disturb(&cluster, shards, rng)));
+        let prepared = simulation.block_on(Box::pin(prepare(&cluster.context, &mut rng)));
+        if restarts {
+            broker.request_stop();
+            broker.wait_stopped()?;
+            broker.start(shards);
+            broker.wait_ready()?;
+        }
+        if let Some((target, transaction)) = prepared {
+            simulation.block_on(Box::pin(disturb(
+                &cluster,
+                shards,
+                target,
+                transaction,
+                rng,
+            )));
+        }
         broker.host.resume_directory(Path::new(SECOND_DIRECTORY));
         broker.request_stop();
         broker.wait_stopped()
@@ -96,16 +112,27 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     cluster.outcome(checked.map_err(Into::into), verbosity)
 }
 
+/// Creates the topic, and opens a transaction in all its partitions if that is possible.
+async fn prepare(
+    context: &Rc<ClientContext>,
+    rng: &mut Rng,
+) -> Option<(Rc<Target>, Option<Writer>)> {
+    let target = Target::create(context, rng.fork()).await?;
+    // The writers draw from a copy, so that the seeds in `seeds.txt` keep their other choices.
+    let writer = Writer::forgotten(context, TOPIC, rng.clone());
+    Some((Rc::new(target), Box::pin(writer.begin(PARTITIONS)).await))
+}
+
 /// Starts the faults, and probes the node while they last.
-async fn disturb(cluster: &Cluster, shards: u16, mut rng: Rng) {
+async fn disturb(
+    cluster: &Cluster,
+    shards: u16,
+    target: Rc<Target>,
+    transaction: Option<Writer>,
+    mut rng: Rng,
+) {
     let context = &cluster.context;
-    let Some(target) = Target::create(context, rng.fork()).await.map(Rc::new) else {
-        return;
-    };
-    // These draw from a copy, so that the seeds in `seeds.txt` keep their other choices.
-    let [transaction, idempotent] =
-        [(); 2].map(|()| Writer::forgotten(context, TOPIC, rng.clone()));
-    let transaction = Box::pin(transaction.begin(PARTITIONS)).await;
+    let idempotent = Writer::forgotten(context, TOPIC, rng.clone());
     let (slow, stalled) = (TaskGroup::new(), TaskGroup::new());
     let [has_readers, has_senders, hangs] = [50, 40, 60].map(|percent| rng.percent(percent));
     for _ in 0..SLOW_CLIENTS * shards {

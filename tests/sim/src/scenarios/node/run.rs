@@ -25,6 +25,9 @@ use crate::rng::Rng;
 /// One in this many node runs is followed by an isolation run.
 const ISOLATION_PERIOD: u64 = 8;
 
+/// Half as many others are followed by one whose node has just restarted.
+const RESTART_REMAINDER: u64 = ISOLATION_PERIOD / 2;
+
 struct Run {
     cluster: Cluster,
     rng: Rng,
@@ -34,8 +37,9 @@ struct Run {
 /// Executes a node run.
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut outcome = run_epochs(seed, verbosity);
-    if seed.is_multiple_of(ISOLATION_PERIOD) {
-        let isolated = isolation::run(seed, verbosity);
+    let restarts = seed % (2 * ISOLATION_PERIOD) == RESTART_REMAINDER;
+    if seed.is_multiple_of(ISOLATION_PERIOD) || restarts {
+        let isolated = isolation::run(seed, restarts, verbosity);
         outcome.violations.extend(isolated.violations);
         outcome.hash ^= isolated.hash;
     }

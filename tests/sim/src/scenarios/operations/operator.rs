@@ -37,6 +37,9 @@ const PARTITIONS_MAX: usize = 4;
 const TIMEOUT_MS: i32 = 3_000;
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
+/// Ends a series of requests that time out, because only an idle operator can recover a lost quorum.
+const SERIES_TIME_MAX: Duration = Duration::from_secs(30);
+
 pub(super) struct Operator {
     pub(super) caller: Caller,
     /// The partition to act on and the replica to move. If `None`, both are random.
@@ -479,7 +482,8 @@ impl Operator {
             }
             // An option is at risk only if the forwarded request is lost, which needs a fault at that moment.
             _ => {
-                for _ in 0..25 {
+                let deadline = runtime::now().after(SERIES_TIME_MAX);
+                for _ in (0..25).take_while(|_| runtime::now() < deadline) {
                     self.create_topic(topic.clone(), true).await;
                 }
             }
