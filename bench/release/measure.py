@@ -58,10 +58,6 @@ class Brokers:
         self.warm_up(measured)
         for pair in range(self.options.pairs):
             for side in load.sides[:: -1 if pair % 2 else 1]:
-                if not load.rate:
-                    # A VM can give idle memory back to its host, and then pays for the first use of each page. That
-                    # would hit Kafka's page cache after every pause, but not a broker that runs continuously.
-                    self.add_run(measured, "lead", side, None, self.options.seconds)
                 while True:
                     last = self.add_run(measured, "pair", side, load.rate, self.options.seconds)
                     # A run in which the broker fell behind counts, because a second try would flatter the broker.
