@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
 use runtime::{Queue, both_backends};
-use storage::AppendError;
+use storage::{AppendError, StoreOptions};
 use types::ByteCount;
 use types::limits::FRAME_SIZE_MAX;
 
@@ -165,12 +165,12 @@ both_backends!(
     batches_appended_together_bypass_the_journal_and_can_be_truncated_individually,
     |dir| async move {
         let segments = ByteCount::mib(1024);
-        let node = Node::open_with(
-            &dir,
-            with_cache(roomy_reserve()),
-            2,
-            small_segments(segments),
-        );
+        // A cache below one huge page has no pool, and each large append then evicts from it.
+        let options = StoreOptions {
+            cache_size: ByteCount::mib(8),
+            ..roomy_reserve()
+        };
+        let node = Node::open_with(&dir, options, 2, small_segments(segments));
         let node = node.await.unwrap();
         let log = node.log(0);
         let mut sent: Vec<Bytes> = (0..6).map(|seed| large(10_000, seed)).collect();
