@@ -52,7 +52,9 @@ pub fn a_fetch_gets_its_minimum() {
     let (bell, slots) = &*shared;
     loop {
         bell.set_lacking(2);
-        slots.iter().for_each(|slot| slot.set_room(1));
+        for slot in slots {
+            slot.set_room(1);
+        }
         bell.clear();
         let found = [0, 1].map(|owner| slots[owner].changes());
         if found == [1, 1] {
