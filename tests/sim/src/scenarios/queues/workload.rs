@@ -9,7 +9,7 @@ use wire::messages::{fetch, list_offsets};
 
 use super::admin::Admin;
 use super::copies::{Copies, collect};
-use super::dead_letters::PARTITION_COUNT;
+use super::dead_letters::{DeadLetters, PARTITION_COUNT};
 use super::feeder;
 use super::group::Group;
 use super::records::{Entry, decode};
@@ -57,7 +57,11 @@ impl Queues {
     /// or `None` if no group has such a topic.
     pub(super) fn unsynced_reject_count(&self) -> Option<usize> {
         let groups = self.groups.iter();
-        let groups = groups.filter(|it| it.choices.dead_letters.is_some_and(|it| it.is_unsynced()));
+        let groups = groups.filter(|it| {
+            it.choices
+                .dead_letters
+                .is_some_and(DeadLetters::is_unsynced)
+        });
         groups
             .map(|it| it.rejected.borrow().len())
             .reduce(|a, b| a + b)
