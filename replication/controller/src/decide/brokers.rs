@@ -180,7 +180,10 @@ fn check_replacement(
         };
     }
     let is_later = registration.run.generation > current.run.generation;
-    if is_later || mutants::is_on(Mutant::OlderRunRegisters) {
+    // A standalone node is its own controller, so its registration cannot be a delayed one. Its
+    // generation is behind if its data directory comes from an older backup than its metadata.
+    let is_standalone = registration.standalone.is_some();
+    if is_later || is_standalone || mutants::is_on(Mutant::OlderRunRegisters) {
         Ok(())
     } else {
         Err(stale)

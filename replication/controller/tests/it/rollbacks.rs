@@ -136,3 +136,23 @@ fn a_standalone_node_skips_incarnations_beyond_its_newest_log() {
     let next = harness.image().next_incarnation().0;
     assert_eq!(next, (1 << 40) + 1 + (1 << 24) + 5);
 }
+
+#[test]
+fn a_standalone_node_registers_with_data_that_is_older_than_its_metadata() {
+    let mut harness = with_topic();
+    restart(&mut harness, 1, None);
+    let current = harness.image().broker(NODE).unwrap();
+    let mut older = Registration {
+        replaces: Some(current.epoch),
+        ..registration(1)
+    };
+    older.run.generation = current.run.generation - 1;
+    let run = older.run;
+    harness.register(older.clone()).unwrap_err();
+    older.standalone = Some(Standalone {
+        random: 5,
+        epochs_above: None,
+    });
+    harness.register(older).unwrap();
+    assert_eq!(harness.image().broker(NODE).unwrap().run, run);
+}
