@@ -7,7 +7,7 @@ use std::ffi::{c_int, c_long};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Members of `mi_option_t` in mimalloc 2.
+/// Members of `mi_option_t` in mimalloc 3.
 const PURGE_DELAY: c_int = 15;
 const ARENA_PURGE_MULTIPLIER: c_int = 24;
 
@@ -19,8 +19,8 @@ unsafe extern "C" {
     fn mi_collect(force: bool);
 }
 
-/// Keeps freed memory for a second instead of 10 ms before returning it to the kernel. Otherwise
-/// the buffers of large requests are unmapped and faulted in again all the time.
+/// Keeps freed memory for a second before returning it to the kernel. With a shorter delay, the
+/// buffers of large requests are unmapped and faulted in again all the time.
 ///
 /// Must be called before any thread is started.
 pub(crate) fn configure() {
@@ -51,7 +51,7 @@ mod tests {
     fn the_indexes_match_this_version_of_mimalloc() {
         // SAFETY: nothing in the test binary changes an option.
         let around = |option| [-1, 0, 1].map(|step| unsafe { mi_option_get(option + step) });
-        assert_eq!(around(PURGE_DELAY), [1, 10, 0]);
-        assert_eq!(around(ARENA_PURGE_MULTIPLIER), [1024 * 1024, 10, 1]);
+        assert_eq!(around(PURGE_DELAY), [1, 1_000, 0]);
+        assert_eq!(around(ARENA_PURGE_MULTIPLIER), [1024 * 1024, 4, 1]);
     }
 }

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use syn::visit::{self, Visit};
-use syn::{Attribute, File, ItemMod, ItemUse, Meta, Path, UseTree, Visibility};
+use syn3::visit::{self, Visit};
+use syn3::{Attribute, File, ItemMod, ItemUse, Meta, Path, UseTree, Visibility};
 
 /// The path of a module or item, relative to the crate root.
 type ItemPath = Vec<String>;
@@ -26,7 +26,7 @@ pub(crate) type Imports = BTreeMap<ItemPath, BTreeSet<ItemPath>>;
 pub(crate) fn imports(files: &[(&str, &str)]) -> Imports {
     let mut modules = BTreeMap::new();
     for (path, text) in files {
-        let parsed: File = syn::parse_file(text).expect("the file is valid Rust");
+        let parsed: File = syn3::parse_file(text).expect("the file is valid Rust");
         let mut names = Names::default();
         names.visit_file(&parsed);
         modules.insert(module(path), names);
