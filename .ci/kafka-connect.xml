@@ -1,12 +1,11 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
-  <!-- Kafka Connect, for tests/tools, tests/exactly_once and bench/mirror. It is older than .ci/kafka-tools.xml: the file
-       connectors and MirrorMaker 2 of 4.4 could not be resolved, and the file connectors of 4.3 fail in a newer worker. -->
+  <!-- Kafka Connect, for tests/tools, tests/exactly_once and bench/mirror. -->
   <modelVersion>4.0.0</modelVersion>
   <groupId>riverrun</groupId>
   <artifactId>kafka-connect</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <properties><kafka.version>4.3.0</kafka.version><log4j.version>2.24.3</log4j.version></properties>
+  <properties><kafka.version>4.4.0</kafka.version><log4j.version>2.26.1</log4j.version></properties>
   <dependencies>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-runtime</artifactId><version>${kafka.version}</version></dependency>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-file</artifactId><version>${kafka.version}</version></dependency>

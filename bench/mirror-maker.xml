@@ -5,7 +5,7 @@
   <artifactId>mirror-maker</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <properties><kafka.version>4.3.0</kafka.version></properties>
+  <properties><kafka.version>4.4.0</kafka.version></properties>
   <dependencies>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-mirror</artifactId><version>${kafka.version}</version></dependency>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-mirror-client</artifactId><version>${kafka.version}</version></dependency>

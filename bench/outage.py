@@ -400,7 +400,7 @@ def main():
     )
     parser.add_argument("--json", type=Path, metavar="FILE", help="append the outages of each case, for bench/figures")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
-    parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka too, after riverrun; needs Java 17")
+    parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka too, after riverrun; needs Java 25")
     parser.add_argument(
         "--partitions", type=int, metavar="N", help="measure instead how long N partitions are without a leader"
     )

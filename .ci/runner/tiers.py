@@ -21,7 +21,7 @@ RUST = Inputs(
 
 # Every black-box step reads these.
 SUITE_SOURCES = """tests/launcher tests/clients/install tests/clients/requirements.txt LICENSE-* .ci/install .ci/kafka
-    .ci/kafka-jars .ci/kafka-connect.xml .ci/kafka-tools.xml .ci/python-requirements.txt"""
+    .ci/kafka-jars .ci/kafka-connect.xml .ci/kafka-tools.xml .ci/python-requirements.txt .python-version"""
 SUITE_VERSIONS = "python3 --version; java -version; node --version; go version; cc --version; dpkg-query --show " + (
     "kcat librdkafka1 libc6 openssl iproute2 util-linux e2fsprogs xfsprogs systemd libseccomp2 chromium prometheus "
     "valgrind buildah runc runsc qemu-user lintian haproxy"

@@ -4,7 +4,7 @@
   bench/versus-kafka release            prints the tables of the saved results
   bench/versus-kafka release --write    puts them into README.md and docs/, and the raw results into bench/results/
 
-A measurement needs a quiet machine, root, Java 17, Maven, OpenSSL, 30 GiB of disk and about an hour. It saves each
+A measurement needs a quiet machine, root, Java 25, Maven, OpenSSL, 30 GiB of disk and about an hour. It saves each
 load when it ends, and the same command continues with the missing ones. The exit code is 3 if a load has a doubt, such
 as a late generator, which the tables state too. docs/fair-benchmark.md has the method.
 """
