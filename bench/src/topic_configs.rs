@@ -45,7 +45,7 @@ impl TopicConfigs {
     pub(crate) fn fetch(connection: &mut Connection, topic: &str) -> Self {
         let resource = ConfigResource::Topic(topic.to_owned());
         let response = connection.call(&admin::describe_configs(&[resource], None));
-        let results = response.map(admin::configs).unwrap_or_default();
+        let results = response.map_or_default(admin::configs);
         let configs = results.into_iter().filter_map(|it| it.1.ok()).flatten();
         // The values come from the network and are printed on terminals.
         let pair = |it: admin::Config| Some((it.name, it.value?.replace(char::is_control, " ")));

@@ -2,11 +2,6 @@
 //! leaves them out, and `cargo test --test clusters` runs them.
 
 #![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "test helpers fail by panicking"
-)]
-#![expect(
     clippy::disallowed_methods,
     reason = "these tests watch a real process from outside"
 )]

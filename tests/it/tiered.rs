@@ -85,8 +85,9 @@ fn tiered_records_are_read_and_found_by_time_also_after_a_crash() {
 
         broker.kill();
         broker = Node::dev(scratch.path()).args(&arguments).start();
-        written.push(60);
-        write(broker.address(), &[60]);
+        let more = [60];
+        written.extend(more);
+        write(broker.address(), &more);
     }
 }
 

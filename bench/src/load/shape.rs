@@ -195,7 +195,7 @@ fn put_length(bytes: &mut Vec<u8>, length: usize) {
 }
 
 fn length_size(length: usize) -> usize {
-    let bits = usize::BITS - (length * 2).leading_zeros();
+    let bits = (length * 2).bit_width();
     position(bits.div_ceil(7).max(1).into())
 }
 

@@ -48,7 +48,7 @@ impl<'a, R: Serialize + fmt::Display> Judged<'a, R> {
     /// Like [`Self::conclude`], for text that scripts expect in the format of one of Kafka's tools.
     pub(crate) fn conclude_with(&self, text: &str) -> Result<(), Error> {
         let outcome = self.check();
-        let shown = outcome.as_ref().err().map(Error::line).unwrap_or_default();
+        let shown = outcome.as_ref().err().map_or_default(Error::line);
         for it in self.findings.iter().filter(|it| !shown.contains(&it.text)) {
             perf::log!("riverrun-bench: {}", it.text);
         }

@@ -93,7 +93,7 @@ fn quotas_of(cluster: &mut Cluster, entity: &QuotaEntity) -> Result<Quotas, clie
     let found = Admin::new(cluster).quotas(&filters.collect_map())?;
     // The filter also matches entities with additional components.
     let own = found.into_iter().find(|(found, _)| found == entity);
-    Ok(own.map(|(_, quotas)| quotas).unwrap_or_default())
+    Ok(own.map_or_default(|(_, quotas)| quotas))
 }
 
 /// Rejects unknown quota names, because a broker silently accepts their removal.

@@ -335,12 +335,7 @@ fn measures(key: &Key, unit: &str) -> bool {
 
 /// Returns the key with the closest spelling to `name`, ignoring keys that end in a different unit.
 pub(super) fn nearest_key(name: &str) -> Option<&'static str> {
-    let last = |name: &str| {
-        name.rsplit('.')
-            .next()
-            .map(str::to_owned)
-            .unwrap_or_default()
-    };
+    let last = |name: &str| name.rsplit('.').next().map_or_default(str::to_owned);
     let wanted = last(name);
     let fits = |known: &&str| {
         let is_shorter = name.matches('.').count() < known.matches('.').count();

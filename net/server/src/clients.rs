@@ -89,7 +89,7 @@ pub struct Rates {
 impl ClientLoad {
     #[expect(clippy::cast_precision_loss, reason = "rates need few digits")]
     fn of(usage: &Usage, period: Option<Duration>) -> Self {
-        let recent = period.map(|_| usage.recent()).unwrap_or_default();
+        let recent = period.map_or_default(|_| usage.recent());
         let rate = |count: u64| count as f64 / period.unwrap_or(PERIOD_MIN).as_secs_f64();
         Self {
             total: usage.total,

@@ -65,7 +65,7 @@ impl Usage {
 
     /// Returns the growth since the older mark.
     pub(crate) fn recent(&self) -> Counts {
-        let older = self.marks.as_ref().map(|it| it[0]).unwrap_or_default();
+        let older = self.marks.as_ref().map_or_default(|it| it[0]);
         Counts {
             connects: self.total.connects - older.connects,
             requests: self.total.requests - older.requests,

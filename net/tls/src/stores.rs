@@ -88,7 +88,7 @@ impl Identity {
             "the private key is damaged or not supported; use RSA with 2048 to 8192 bits, ECDSA \
              with P-256, P-384 or P-521, or Ed25519"
         })?;
-        let public = key.public_key().map(|it| it.to_vec()).unwrap_or_default();
+        let public = key.public_key().map_or_default(|it| it.to_vec());
         let own = all.iter().filter(|it| {
             it.public_key == public || it.unmarked_pss_key().as_ref() == Some(&public)
         });

@@ -171,7 +171,7 @@ fn a_client_verifies_the_server() {
     let listener = listener(&root, ClientAuth::None);
     let error = |properties: &Properties, host| {
         let errors = connect(client(properties, host), listener.cipher().unwrap()).err();
-        errors.map(|[client, _]| client).unwrap_or_default()
+        errors.map_or_default(|[client, _]| client)
     };
     let (mut trusting, mut foreign) = (stores(None, &root), stores(None, &other));
     for host in ["example.com", "127.0.0.1", "broker"] {

@@ -19,7 +19,7 @@ pub(crate) fn markdown(report: &Report<'_>) -> String {
         format!("\n<details><summary>Details</summary>\n\n{details}\n</details>\n")
     };
     let remedy = report.remedy.as_deref().map(escaped);
-    let remedy = remedy.map(|it| format!("\n{it}\n")).unwrap_or_default();
+    let remedy = remedy.map_or_default(|it| format!("\n{it}\n"));
     format!(
         "**{}**\n\nPerformance of {head} compared with {base}{}:\n\n\
          | scenario | verdict | change | base -> head | evidence |\n|---|---|---|---|---|\n\

@@ -180,7 +180,7 @@ impl Manager {
             let text = format!("{}: {}", pair.name, pair.config_warnings.join("; "));
             self.copier.clusters.io.warn(text);
         }
-        let mut kept = previous.map(|it| it.partitions).unwrap_or_default();
+        let mut kept = previous.map_or_default(|it| it.partitions);
         if let Some((source, copy)) = pair.copied() {
             let ids = |it: &Shared| (it.borrow().source.id, it.borrow().target.id);
             if kept.first().map(ids) == Some((source.id, copy.id)) {

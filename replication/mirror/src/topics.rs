@@ -75,7 +75,7 @@ impl Pair {
             relation: Relation::Missing,
             is_reversed: false,
             is_undescribed: false,
-            origin: origin.map(|it| it.to_string()).unwrap_or_default(),
+            origin: origin.map_or_default(|it| it.to_string()),
             policy: String::new(),
             copy_policy: String::new(),
             changes: Vec::new(),

@@ -21,8 +21,7 @@ pub(crate) fn get(address: SocketAddr, path: &str) -> (u16, String) {
         .expect("a status");
     let body = text
         .split_once("\r\n\r\n")
-        .map(|(_, body)| body.to_owned())
-        .unwrap_or_default();
+        .map_or_default(|(_, body)| body.to_owned());
     (status, body)
 }
 

@@ -132,7 +132,7 @@ impl IndexKey {
     /// Reads consecutive entries up to the first invalid one.
     pub(crate) fn read_entries(self, rest: &[u8]) -> Vec<Entry> {
         let mut entries: Vec<Entry> = Vec::with_capacity(rest.len() / ENTRY_SIZE);
-        for bytes in rest.chunks_exact(ENTRY_SIZE) {
+        for bytes in rest.as_chunks::<ENTRY_SIZE>().0 {
             let Some(entry) = self.read_entry(bytes) else {
                 break;
             };

@@ -247,7 +247,7 @@ fn read_table(raw: &RawHead, table: &[u8]) -> Option<Vec<LogEnd>> {
     if raw.table_crc.get() != crc32c::crc32c_append(raw.sequence().crc_seed(), table) {
         return None;
     }
-    let rows = table.chunks_exact(size_of::<RawEnd>());
+    let rows = table.as_chunks::<{ size_of::<RawEnd>() }>().0.iter();
     rows.map(|row| end(&RawEnd::read_from_bytes(row).ok()?))
         .collect()
 }

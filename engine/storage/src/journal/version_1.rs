@@ -102,7 +102,7 @@ pub(super) fn read_head(bytes: &[u8]) -> Result<Head, DecodeError> {
     if raw.magic != HEAD_MAGIC || raw.version.get() != 1 || raw.crc != checksum(0, &raw, table) {
         return Err(DecodeError::INVALID);
     }
-    let rows = table.chunks_exact(size_of::<RawEnd>());
+    let rows = table.as_chunks::<{ size_of::<RawEnd>() }>().0.iter();
     let ends = rows.map(|row| end(&RawEnd::read_from_bytes(row).ok()?));
     Ok(Head {
         sequence: Sequence {

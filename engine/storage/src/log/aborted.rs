@@ -17,7 +17,7 @@ pub(crate) async fn limit_aborted(shared: Rc<Shared>) -> Infallible {
     loop {
         let largest = shared.logs.aborted.until_exceeded().await;
         if shared.is_closing() || shared.check_online().is_err() {
-            return std::future::pending().await;
+            std::future::pending::<Infallible>().await;
         }
         let core = largest.and_then(|log| shared.logs.get(log));
         let log = Log::new(core.expect("every counted log exists"), Rc::clone(&shared));

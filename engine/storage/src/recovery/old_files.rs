@@ -295,7 +295,7 @@ impl OldFiles {
                         following,
                         next_file.filter(|_| !is_followed),
                         in_journal.filter(|_| has_no_gaps).map(|it| *it.0),
-                        Some(log.end.end()).filter(|_| has_no_gaps || precedes_journal),
+                        (has_no_gaps || precedes_journal).then_some(log.end.end()),
                     ];
                     let overlaps = |it: Offset| later.contains(&it) && it < end;
                     if first < expected || bounds.into_iter().flatten().any(overlaps) {

@@ -314,12 +314,12 @@ impl Driver<Groups> {
     }
 
     fn owner(&self, group: &GroupId) -> Principal {
-        (self.machine().map(|it| it.owner(group))).unwrap_or_default()
+        (self.machine().map_or_default(|it| it.owner(group)))
     }
 
     fn group_ids(&self) -> Vec<GroupId> {
         let names = |it: &Coordinator| it.persistent().groups().map(|(id, _)| id.clone()).collect();
-        self.machine().as_deref().map(names).unwrap_or_default()
+        self.machine().as_deref().map_or_default(names)
     }
 
     /// Calls `visit` for each topic of each group, and yields periodically.

@@ -137,11 +137,10 @@ fn joined_response(joined: Joined) -> join_group::Response {
     join_group::Response {
         generation_id: joined.generation,
         protocol_type: joined.protocol_type.as_ref().map(text),
-        protocol_name: Some(joined.protocol.as_ref().map(text).unwrap_or_default()),
+        protocol_name: Some(joined.protocol.as_ref().map_or_default(text)),
         leader: joined
             .leader
-            .map(|leader| leader.as_str().to_owned())
-            .unwrap_or_default(),
+            .map_or_default(|leader| leader.as_str().to_owned()),
         skip_assignment: joined.skip_assignment,
         member_id: joined.member.as_str().to_owned(),
         members: joined.members.into_iter().map(member).collect(),

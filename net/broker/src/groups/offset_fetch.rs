@@ -343,11 +343,7 @@ fn partition(
         partition_index,
         committed_offset: offset.map_or(OFFSET_NONE, |offset| offset.offset),
         committed_leader_epoch: epoch.map_or(-1, LeaderEpoch::get),
-        metadata: Some(
-            offset
-                .map(|offset| offset.metadata.as_str().to_owned())
-                .unwrap_or_default(),
-        ),
+        metadata: Some(offset.map_or_default(|offset| offset.metadata.as_str().to_owned())),
         error_code,
     }
 }

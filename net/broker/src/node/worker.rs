@@ -210,7 +210,7 @@ impl Worker {
             })
         };
         let faulty = shard.partitions().iter().filter_map(faulty).collect();
-        let offline = shard.stores().map(Stores::offline).unwrap_or_default();
+        let offline = shard.stores().map_or_default(Stores::offline);
         let new = known.borrow_mut().update(faulty, offline);
         if !new.is_empty() {
             let pending = shard.run_on(ShardId(0), Queue::Latency, |shard| async move {

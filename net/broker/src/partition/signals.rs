@@ -86,7 +86,7 @@ impl Bell {
 
 /// Subtracts down to zero, and returns the value before.
 fn subtract(value: &AtomicU64, amount: u64) -> u64 {
-    let updated = value.fetch_update(AcqRel, Acquire, |it| Some(it.saturating_sub(amount)));
+    let updated = value.try_update(AcqRel, Acquire, |it| Some(it.saturating_sub(amount)));
     let (Ok(before) | Err(before)) = updated;
     before
 }

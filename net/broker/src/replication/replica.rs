@@ -428,8 +428,7 @@ impl ReplicaDriver {
                 is_leaving: it.reassignment == Some(Reassignment::Removing),
                 latency: host
                     .as_ref()
-                    .map(|host| host.latency_of(it.node))
-                    .unwrap_or_default(),
+                    .map_or_default(|host| host.latency_of(it.node)),
             }
         };
         let replicas: Vec<replica::Replica> = entry.replicas.iter().map(replica).collect();

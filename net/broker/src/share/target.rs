@@ -162,7 +162,7 @@ impl Shares {
             AppendedDeadLetters {
                 is_committed: result.is_ok(),
                 is_too_large: result.as_ref().is_err_and(is_too_large),
-                reason: result.err().map(|it| error_text(&it)).unwrap_or_default(),
+                reason: result.err().map_or_default(|it| error_text(&it)),
             }
         };
         let owner = self.shard.router.owner(id);

@@ -37,7 +37,7 @@ pub(crate) async fn report_tiering(shard: &Shard) -> Option<TieringReport> {
             *topics.entry(partition.id().topic).or_default() += TierReport {
                 tiered: tiered.tier().root().map_or(0, |it| it.size.0),
                 pending: backlog.map_or(0, |it| it.size.0),
-                pending_age: backlog.map(|it| now.since(it.since)).unwrap_or_default(),
+                pending_age: backlog.map_or_default(|it| now.since(it.since)),
             };
         }
     }

@@ -123,7 +123,7 @@ async fn send(
     };
     let to = (node, CallKind::Markers);
     let written = peers.call(&shard, to, &targets, &call).await;
-    let errors = written.map(|it| it.errors).unwrap_or_default();
+    let errors = written.map_or_default(|it| it.errors);
     errors.into_iter().map(|code| code == 0).collect()
 }
 

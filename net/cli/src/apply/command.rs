@@ -87,7 +87,7 @@ pub(crate) fn run(command: &Apply) -> Result<(), Failure> {
     let executes = !command.check && !command.dry_run;
     let error = result.as_ref().err();
     let of_files = error.and_then(|it| it.downcast_ref::<Refusal>());
-    let mut refused = of_files.map(|it| it.reasons.clone()).unwrap_or_default();
+    let mut refused = of_files.map_or_default(|it| it.reasons.clone());
     let text = if command.common.output == OutputFormat::Json {
         refused.extend(plan.obstacles.iter().map(|it| manifest.describe(it)));
         if refused.is_empty() {

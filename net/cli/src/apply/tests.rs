@@ -209,7 +209,7 @@ fn new_partitions_are_judged_on_the_brokers_without_a_replica() {
     ] {
         let topic = Topic {
             partitions: 1,
-            own: own.map(retention).unwrap_or_default(),
+            own: own.map_or_default(retention),
             inherited_on: [(NodeId(1), Some(retention("9")))].into(),
             inherited_elsewhere: [(NodeId(2), second.map(retention))].into(),
             ..Topic::default()
@@ -238,7 +238,7 @@ fn an_outdated_bootstrap_broker_does_not_hide_a_reduction() {
             ..Topic::default()
         };
         let seen = Topic {
-            own: latest.map(retention).unwrap_or_default(),
+            own: latest.map_or_default(retention),
             ..Topic::default()
         };
         topic.add_view(NodeId(2), seen);

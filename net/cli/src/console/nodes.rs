@@ -103,7 +103,7 @@ fn document(counters: &Counters, time: TimestampMs) -> Value {
         "disk_free_bytes": counters.disk_free_bytes,
         "disk_full": counters.full_disks > 0.0,
         // JSON has no infinity, so the bound of the last bucket becomes null.
-        "produce": counters.produce().map(Histogram::coarse).unwrap_or_default(),
+        "produce": counters.produce().map_or_default(Histogram::coarse),
         "syncs": counters.syncs.coarse(),
         "sync_buckets": counters.syncs.buckets(),
         "apis": apis,

@@ -136,7 +136,7 @@ impl HeldPartition<'_> {
         };
         let matches = candidates.iter().filter(is_match);
         let oldest = matches.min_by_key(|it| it.transaction_start_time_ms);
-        let described = oldest.map(txn::to_json).unwrap_or_default();
+        let described = oldest.map_or_default(txn::to_json);
         json!({
             "topic": topic,
             "partition": partition,

@@ -111,7 +111,7 @@ pub(super) fn add_shards(cluster: &mut Cluster, name: &str, report: &mut Report)
 
 fn partitions<'a>(cluster: &'a Cluster, name: &str) -> std::slice::Iter<'a, Partition> {
     let topic = cluster.metadata().topics.get(name);
-    topic.map(|it| it.partitions.iter()).unwrap_or_default()
+    topic.map_or_default(|it| it.partitions.iter())
 }
 
 /// Splits a shard's partitions into those that its node leads and those that it follows.

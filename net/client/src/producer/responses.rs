@@ -66,7 +66,7 @@ impl Producer {
     /// Removes a request from those in flight, and returns its batches.
     fn complete(&mut self, id: RequestId) -> Vec<(SharedPartitionKey, RecordNumber)> {
         let request = self.in_flight.remove(&id);
-        request.map(|it| it.batches).unwrap_or_default()
+        request.map_or_default(|it| it.batches)
     }
 
     pub(super) fn delivered(

@@ -46,13 +46,15 @@ fn rows() -> Vec<Row> {
             default: quoted(lines[0]).next().unwrap(),
             source: words.last().copied().filter(|&word| word != "nowhere"),
             kept: kept
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .map(|pair| (pair[0], pair[1]))
                 .collect(),
             refused: quoted(lines[2]).collect(),
         }
     };
-    lines.chunks_exact(3).map(row).collect()
+    lines.as_chunks::<3>().0.iter().map(row).collect()
 }
 
 fn schema() -> Schema {

@@ -213,7 +213,7 @@ impl Bucket {
         listing: Listing,
         token: Option<&str>,
     ) -> Result<Response, Error> {
-        let cursor = token.map(Cursor::parse).unwrap_or_default();
+        let cursor = token.map_or_default(Cursor::parse);
         let result = self.list(request.name(), listing, cursor.token)?;
         let entries = match listing {
             Listing::Keys => result.contents,

@@ -232,9 +232,7 @@ pub(super) fn error(response: &HttpResponse) -> Error {
         _ => Cause::Rejected,
     };
     let region = header(response, "x-amz-bucket-region").filter(|_| cause == Cause::Region);
-    let region = region
-        .map(|it| format!("(the bucket is in {it})"))
-        .unwrap_or_default();
+    let region = region.map_or_default(|it| format!("(the bucket is in {it})"));
     let text = format!("the server responded with status {status} {code} {region} {message}");
     Error::failed(cause, quoted(&without_token(&text, response)))
 }

@@ -170,7 +170,7 @@ fn finish<T>(call: impl Future<Output = reqsign_core::Result<T>>) -> Result<T, E
             // Any other cause is the error of a parser, which may quote a secret.
             let mut causes = std::iter::successors(error.source(), |&it| it.source());
             let cause = causes.find(|it| it.is::<Error>());
-            let cause = cause.map(|it| format!(": {it}")).unwrap_or_default();
+            let cause = cause.map_or_default(|it| format!(": {it}"));
             failed(quoted(&format!("{error}{cause}")))
         }),
         Poll::Pending => Err(failed("the source of credentials has not responded")),

@@ -127,7 +127,7 @@ fn follow(
         loop {
             match client.execute(&list(prefix, Listing::Keys, token.as_deref())) {
                 Ok(Response::Page(page)) if page.next.is_some() => token = page.next,
-                other => return other.err().map(|it| it.to_string()).unwrap_or_default(),
+                other => return other.err().map_or_default(|it| it.to_string()),
             }
         }
     });

@@ -93,9 +93,7 @@ impl Member {
     /// it.
     pub(crate) fn metadata(&self, protocol: &Text) -> Blob {
         let found = self.protocols.iter().find(|known| known.name == *protocol);
-        found
-            .map(|found| found.metadata.clone())
-            .unwrap_or_default()
+        found.map_or_default(|found| found.metadata.clone())
     }
 
     /// Builds the member's entry in the leader's JoinGroup response.

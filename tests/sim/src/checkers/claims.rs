@@ -251,7 +251,7 @@ mod tests {
             records: read.iter().map(|&it| log[it]).collect(),
         });
         let checked = claims.check(&Logs::from([(0, log)]));
-        checked.err().map(|it| it.what).unwrap_or_default()
+        checked.err().map_or_default(|it| it.what)
     }
 
     #[test]

@@ -233,7 +233,7 @@ impl Broker {
 
     /// Looks at the latest process, and returns the default if there has been none.
     fn inspect<T: Default>(&self, look: impl FnOnce(&Process) -> T) -> T {
-        self.process.borrow().as_ref().map(look).unwrap_or_default()
+        self.process.borrow().as_ref().map_or_default(look)
     }
 }
 

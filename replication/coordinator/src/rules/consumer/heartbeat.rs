@@ -125,7 +125,7 @@ impl Draft<'_, '_> {
             Some(id.clone())
         };
         let old = (known.as_ref()).and_then(|it| self.group.state.members.get(it));
-        let new = updated(old.map(|it| (**it).clone()).unwrap_or_default(), beat);
+        let new = updated(old.map_or_default(|it| (**it).clone()), beat);
         let has_pattern = new.pattern.is_some();
         self.subscribe(id, known.as_ref(), new, &beat.user)?;
         self.group.unsynced.remove(id);

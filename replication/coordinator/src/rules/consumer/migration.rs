@@ -106,7 +106,7 @@ impl Scope<'_> {
             self.persistent.membership(),
             self.persistent.share.is_some(),
         );
-        let mut records = state.map(ConsumerState::records).unwrap_or_default();
+        let mut records = state.map_or_default(ConsumerState::records);
         if mutants::is_on(Mutant::ConversionForgetsTombstone) {
             records.retain(|it| !matches!(it, ConsumerRecord::Target(..)));
         }

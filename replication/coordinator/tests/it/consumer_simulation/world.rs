@@ -498,7 +498,7 @@ impl World {
             let mut commit = commit(client.claim(), name.as_str(), lost.partition.get(), 1);
             (commit.claim.generation, commit.offsets[0].topic_id) = (epoch, lost.topic);
             let id = client.id.clone();
-            let members = self.describe().map(|it| it.members).unwrap_or_default();
+            let members = self.describe().map_or_default(|it| it.members);
             let mut currents = members
                 .iter()
                 .filter(|it| it.member == id)

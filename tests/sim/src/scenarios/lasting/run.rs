@@ -438,10 +438,7 @@ impl Run {
     /// Checks that the other nodes name the victim with the right cause, and no healthy node.
     fn check_report(&mut self, must_report: bool) {
         let causes = self.plan.causes();
-        let faults = self
-            .witness()
-            .map(|it| it.node_faults())
-            .unwrap_or_default();
+        let faults = self.witness().map_or_default(|it| it.node_faults());
         let is_right = match &faults[..] {
             [] => !must_report,
             [only] => only.node_id == self.plan.victim.0 && causes.contains(&&*only.cause),

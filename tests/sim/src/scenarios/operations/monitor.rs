@@ -153,10 +153,7 @@ impl Monitor {
 
 pub(super) fn describe(partition: &image::Partition) -> String {
     let replica = |it: &image::Replica| {
-        let moving = it
-            .reassignment
-            .map(|it| format!(" {it:?}"))
-            .unwrap_or_default();
+        let moving = it.reassignment.map_or_default(|it| format!(" {it:?}"));
         format!("{}/{} {:?}{moving}", it.node, it.incarnation, it.state)
     };
     let replicas: Vec<String> = partition.replicas.iter().map(replica).collect();

@@ -118,7 +118,7 @@ impl Admin {
         for node in self.caller.all_nodes() {
             loop {
                 let described = (self.caller).call_once(Target::Node(node), &describe, i16::MAX);
-                let results = described.await.map(admin::configs).unwrap_or_default();
+                let results = described.await.map_or_default(admin::configs);
                 let mut found = results.into_iter().filter_map(|it| it.1.ok()).flatten();
                 if found.any(|it| it.value.as_ref() == Some(&limit)) {
                     break;

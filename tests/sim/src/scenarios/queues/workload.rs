@@ -217,7 +217,7 @@ async fn read(
             ..reader::request(&[(partition, next)], 1 << 20)
         };
         let response = caller.call_once(Target::Leader(partition), &request, NAMES_VERSION_MAX);
-        let topics = response.await.map(|it| it.responses).unwrap_or_default();
+        let topics = response.await.map_or_default(|it| it.responses);
         let mut results = topics.into_iter().flat_map(|it| it.partitions);
         let Some(found) = results.find(|it| it.error_code == 0) else {
             caller.forget(Target::Leader(partition));

@@ -85,7 +85,8 @@ async fn append(caller: &mut Caller, producer: Option<Producer>) -> i64 {
     let rng = &mut caller.rng;
     let key =
         (caller.state.shape.compaction != Compaction::Off).then(|| rng.pick(b"aabbcdefghijk"));
-    let value = Some(rng.next_u64()).filter(|_| key.is_none() || rng.percent(75));
+    let value = rng.next_u64();
+    let value = (key.is_none() || rng.percent(75)).then_some(value);
     put(caller, producer, &[Content { key, value }]).await
 }
 

@@ -81,7 +81,7 @@ pub(crate) async fn read(
         .call_once(Target::Node(node), &request, version_max)
         .await;
     let mut reads = Vec::new();
-    for topic in response.map(|it| it.responses).unwrap_or_default() {
+    for topic in response.map_or_default(|it| it.responses) {
         for response in topic.partitions {
             let key = (topic.topic.as_str(), response.partition_index);
             let Some(&(partition, from)) = wanted.iter().find(|it| it.0 == key) else {
@@ -171,7 +171,7 @@ pub(crate) async fn list_offset(
     };
     let target = Target::Leader(partition);
     let response = caller.call_once(target, &request, i16::MAX).await;
-    let topics = response.map(|it| it.topics).unwrap_or_default();
+    let topics = response.map_or_default(|it| it.topics);
     let found = topics
         .iter()
         .flat_map(|it| &it.partitions)
