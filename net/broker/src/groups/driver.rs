@@ -314,7 +314,7 @@ impl Driver<Groups> {
     }
 
     fn owner(&self, group: &GroupId) -> Principal {
-        (self.machine().map_or_default(|it| it.owner(group)))
+        self.machine().map_or_default(|it| it.owner(group))
     }
 
     fn group_ids(&self) -> Vec<GroupId> {

@@ -28,7 +28,7 @@ struct Row {
 fn rows() -> Vec<Row> {
     let lines = include_str!("kafka_topic_configs.txt").lines();
     let lines: Vec<_> = lines.filter(|line| !line.starts_with('#')).collect();
-    let row = |lines: &[&'static str]| {
+    let row = |lines: &[&'static str; 3]| {
         let quoted = |line: &'static str| line.split('"').skip(1).step_by(2);
         let words: Vec<_> = lines[0].split(' ').collect();
         let kept: Vec<_> = quoted(lines[1]).collect();
