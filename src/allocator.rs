@@ -2,7 +2,7 @@
 
 #![expect(unsafe_code, reason = "mimalloc's controls have only a C interface")]
 
-use std::ffi::{c_int, c_long};
+use std::ffi::{c_int, c_long, c_ulong};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -14,9 +14,6 @@ const ARENA_PURGE_MULTIPLIER: c_int = 24;
 unsafe extern "C" {
     /// Has no effect on an option that the environment sets. mimalloc checks the index.
     fn mi_option_set_default(option: c_int, value: c_long);
-
-    /// Takes back the calling thread's blocks that other threads have freed.
-    fn mi_collect(force: bool);
 }
 
 /// Keeps freed memory for a second before returning it to the kernel. With a shorter delay, the
@@ -28,14 +25,15 @@ pub(crate) fn configure() {
         // SAFETY: no other thread reads the options yet.
         unsafe { mi_option_set_default(option, value) };
     }
-    runtime::before_helper_jobs(collect);
+    allow_huge_pages();
 }
 
-/// Lets a helper thread reuse the results of its earlier jobs, which shards have freed. It allocates
-/// so rarely that up to 100 large buffers would pile up otherwise.
-fn collect() {
-    // SAFETY: any thread may call this, even before its first allocation.
-    unsafe { mi_collect(false) };
+/// mimalloc keeps huge pages out of its heap by disabling them for the whole process. The buffers of
+/// direct I/O need them, and the heap still does not ask for any.
+fn allow_huge_pages() {
+    let zero: c_ulong = 0;
+    // SAFETY: the call takes no pointer. If it fails, the node works without huge pages.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, zero, zero, zero, zero) };
 }
 
 #[cfg(test)]

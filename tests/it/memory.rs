@@ -34,6 +34,18 @@ fn produce(caller: &mut Caller, value: &[u8]) {
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
+#[test]
+fn the_allocator_leaves_huge_pages_enabled() {
+    let (_scratch, broker, _) = start("memory-huge-pages");
+    let state = |process: &str| {
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+        let line = status.lines().find(|it| it.starts_with("THP_enabled:"));
+        line.map(|it| it.ends_with('1'))
+    };
+    // A kernel without huge pages reports 0 for this process too, which has another allocator.
+    assert!(state(&broker.pid().to_string()) >= state("self"));
+}
+
 /// Returns a fetch request for this many partitions, of which only the first exists.
 fn wide_fetch(partitions: i32, fetch_offset: i64) -> fetch::Request {
     let mut request = fetch_request(TOPIC, i32::MAX);

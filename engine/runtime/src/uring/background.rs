@@ -16,7 +16,6 @@ use std::thread;
 use super::poller::Registration;
 use super::priority::Priority;
 use super::{context, sys};
-use crate::job_hook;
 
 /// The threads end once this is dropped and their jobs are done.
 pub(crate) struct BackgroundThreads {
@@ -50,7 +49,6 @@ impl<F: FnOnce() -> T + Send, T: Send> Run for Job<F, T> {
     fn run(&self) {
         let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(work) = work.take() {
-            job_hook::run();
             // The caller may have stopped waiting.
             self.result.send(catch_unwind(AssertUnwindSafe(work))).ok();
             sys::event_add(self.done.as_fd(), 1).expect("a new eventfd can be incremented");

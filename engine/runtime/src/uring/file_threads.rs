@@ -22,7 +22,6 @@ use types::Monotonic;
 use super::priority::Priority;
 use super::reclaim::Reclaimer;
 use super::{clock, sys};
-use crate::job_hook;
 use crate::oneshot::{Sender, oneshot};
 use crate::pending::Pending;
 use crate::watch::Watch;
@@ -166,7 +165,6 @@ impl FileThreads {
         let result = Arc::new(Mutex::new(None));
         let (slot, finished) = (Arc::clone(&result), Arc::clone(&self.finished));
         let job = move || {
-            job_hook::run();
             // A panic would leave the caller waiting forever, so it is resumed there.
             let outcome = catch_unwind(AssertUnwindSafe(work));
             *lock(&slot) = Some(outcome);

@@ -17,7 +17,6 @@ use super::priority::Priority;
 use super::slice::Next;
 use super::{clock, context};
 use crate::contract::Queue;
-use crate::job_hook;
 use crate::payer::Payer;
 
 /// Wraps a task's future to count its polls, and to leak it if the executor has already stopped.
@@ -132,7 +131,6 @@ async fn offload_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -
     };
     let working = glommio::executor().spawn_blocking(move || {
         Priority::Offload.apply();
-        job_hook::run();
         catch_unwind(AssertUnwindSafe(work))
     });
     let result = reactor.track(working).await;

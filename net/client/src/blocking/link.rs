@@ -19,9 +19,6 @@ const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(256);
 /// The most memory that is reserved for a response before its bytes arrive.
 const RESERVED_SIZE_MAX: ByteCount = ByteCount::mib(8);
 
-/// The size from which a frame is freed by the thread that read it.
-const LARGE_FRAME_SIZE: usize = 64 << 10;
-
 /// Identifies a link. A `Cluster` never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LinkId(pub(super) u64);
@@ -154,18 +151,8 @@ fn write_all(stream: &mut Socket, pieces: &[Bytes]) -> io::Result<()> {
 
 /// Forwards frames to the inbox until the socket closes or fails, or the receiver is dropped.
 fn read_frames(mut stream: Socket, id: LinkId, inbox: &SyncSender<Incoming>) {
-    // mimalloc takes back memory that another thread has freed only once in 100 large allocations,
-    // so this thread keeps each large frame until it holds the last reference.
-    let mut lent: Vec<Bytes> = Vec::new();
     loop {
-        lent.retain(|frame| !frame.is_unique());
         let frame = read_frame(&mut stream);
-        lent.extend(
-            frame
-                .iter()
-                .filter(|it| it.len() >= LARGE_FRAME_SIZE)
-                .cloned(),
-        );
         let is_last = frame.is_err();
         if inbox.send((id, frame)).is_err() || is_last {
             return;
