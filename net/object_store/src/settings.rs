@@ -177,10 +177,23 @@ fn proxy(text: &str) -> Result<Proxy, InvalidSettings> {
     let rest = text.trim_end_matches('/').strip_prefix("http://");
     let proxy = rest
         .filter(|it| is_valid(it))
-        .and_then(|_| Proxy::new(text).ok());
+        .and_then(|_| always_tunnelling(&Proxy::new(text).ok()?));
     let reason =
         "must be http://host:port or http://user:password@host:port, with percent-encoding";
     proxy.ok_or_else(|| invalid(PROXY, reason))
+}
+
+/// The proxy may allow nothing but `CONNECT`, and by default ureq forwards plain HTTP without it.
+fn always_tunnelling(proxy: &Proxy) -> Option<Proxy> {
+    let builder = Proxy::builder(proxy.protocol()).force_tunnel(true);
+    let mut builder = builder.host(proxy.host()).port(proxy.port());
+    if let Some(user) = proxy.username() {
+        builder = builder.username(user);
+    }
+    if let Some(password) = proxy.password() {
+        builder = builder.password(password);
+    }
+    builder.build().ok()
 }
 
 /// Returns whether the value of a key is an address that may have a password or a token in it.

@@ -218,6 +218,8 @@ mod tests {
                 .block_size(sizes[usize::from(has(3))]);
             let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
             encoder.write_all(content).unwrap();
+            // Otherwise every frame of one block has its size.
+            encoder.flush().unwrap();
             return encoder.finish().unwrap();
         }
         let mut encoder = zstd::Encoder::new(Vec::new(), 1).unwrap();

@@ -124,9 +124,8 @@ fn check(message: &Served, version: i16, oracle: &Oracle, body: &Bytes) {
     let name = format!("{} v{version}", message.name);
     let ours = (message.decode)(body, version).unwrap_or_else(|error| panic!("{name}: {error}"));
     assert_eq!(ours.encoded.as_ref(), Ok(body), "{name}: our bytes");
-    if !(oracle.versions.min..=oracle.versions.max).contains(&version) {
-        return;
-    }
+    let VersionRange { min, max } = oracle.versions;
+    assert!((min..=max).contains(&version), "{name}: unknown to them");
     let (debug, bytes) = (oracle.round_trip)(body, version);
     assert_eq!(bytes, body, "{name}: their bytes");
     // They keep our extension as an unknown tag, and have just written it back.
@@ -176,45 +175,6 @@ fn compare_values(kind: Kind, version: i16, ours: &Tree, theirs: &Tree, path: &s
         }
         _ => assert_eq!(ours, theirs, "{path}"),
     }
-}
-
-#[test]
-fn the_oracle_supports_all_but_a_few_of_our_versions() {
-    let mut unknown = Vec::new();
-    for message in served::all() {
-        let versions = oracle_of(&message).versions;
-        for version in message.versions() {
-            if !(versions.min..=versions.max).contains(&version) {
-                unknown.push(format!("{} v{version}", message.name));
-            }
-        }
-    }
-    // These versions are only checked against Kafka's golden bodies.
-    let want = [
-        "ListOffsetsRequest v11",
-        "ListOffsetsResponse v11",
-        "OffsetCommitRequest v10",
-        "OffsetFetchRequest v10",
-        "ApiVersionsRequest v5",
-        "ApiVersionsResponse v5",
-        "WriteTxnMarkersRequest v2",
-        "WriteTxnMarkersResponse v2",
-        "TxnOffsetCommitRequest v6",
-        "TxnOffsetCommitResponse v6",
-        "DescribeLogDirsRequest v5",
-        "DescribeLogDirsResponse v5",
-        "DeleteGroupsRequest v3",
-        "DeleteGroupsResponse v3",
-        "ShareFetchRequest v2",
-        "ShareFetchResponse v2",
-        "ShareAcknowledgeRequest v2",
-        "ShareAcknowledgeResponse v2",
-        "DescribeShareGroupOffsetsRequest v1",
-        "DescribeShareGroupOffsetsResponse v1",
-        "AddRaftVoterRequest v1",
-        "AddRaftVoterResponse v1",
-    ];
-    assert_eq!(unknown, want);
 }
 
 #[test]
