@@ -56,20 +56,23 @@ fn a_voter_with_an_older_or_missing_metadata_log_catches_up_and_keeps_its_logs()
 
 #[test]
 fn a_member_that_is_started_alone_exits_with_the_reason() {
-    let mut nodes = Nodes::start("membership-alone", 3);
-    (1..=3).for_each(|id| nodes.kill(id));
-    for id in 1..=3 {
-        let settings = [
-            format!("node.id={id}"),
-            format!("data.dir={}", nodes.data(id).display()),
-            "listen=127.0.0.1:0".to_owned(),
-            "cores=1".to_owned(),
-        ];
-        let log = Node::serve().settings(&settings).fail();
-        assert!(
-            log.contains("belongs to a cluster of several nodes"),
-            "{log}"
-        );
+    for count in [1, 3] {
+        let mut nodes = Nodes::start("membership-alone", count);
+        nodes.run_ok("topic create t -p 1 -r 1", b"");
+        nodes.run_ok("produce t", b"1\n");
+        (1..=count).for_each(|id| nodes.kill(id));
+        for id in 1..=count {
+            let settings = [
+                format!("node.id={id}"),
+                format!("data.dir={}", nodes.data(id).display()),
+                "listen=127.0.0.1:0".to_owned(),
+                "cores=1".to_owned(),
+            ];
+            let log = Node::serve().settings(&settings).fail();
+            assert!(log.contains("belongs to a cluster: set"), "{log}");
+        }
+        nodes.start_all();
+        assert_eq!(nodes.run_ok("consume t -n 1", b""), "1\n");
     }
 }
 

@@ -105,10 +105,8 @@ pub enum StartError {
     /// The cluster's controller rejected the registration.
     #[error("the broker cannot be registered")]
     RegistrationRejected(#[from] CallError),
-    /// The node was started standalone, but its data belongs to a multi-node cluster.
-    #[error(
-        "this node belongs to a cluster of several nodes: set quorum.voters and cluster.secret.file"
-    )]
+    /// The node was started standalone, but its data belongs to a cluster.
+    #[error("this node belongs to a cluster: set quorum.voters and cluster.secret.file")]
     NotStandalone,
     #[error(
         "this node has replicas of the tiered topic {topic}: set remote.log.storage.system.enable to true, and remote.storage.url to its store"

@@ -533,6 +533,14 @@ async fn open_controller(
     quorum.start(&shard.tasks, inbox);
     let controller = ControllerDriver::new(quorum, shard.mesh.clone());
     controller.catch_up().await?;
+    // Only a member of a cluster registers its directories. Without them, all its logs would count
+    // as lost.
+    let image = controller.image();
+    let before = image.broker(data.node());
+    if before.is_some_and(|it| !it.directories.is_empty()) {
+        return Err(StartError::NotStandalone);
+    }
+    drop(image);
     Ok(Rc::new(controller))
 }
 

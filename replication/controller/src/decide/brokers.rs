@@ -180,10 +180,11 @@ fn check_replacement(
         };
     }
     let is_later = registration.run.generation > current.run.generation;
-    // A standalone node is its own controller, so its registration cannot be a delayed one. Its
-    // generation is behind if its data directory comes from an older backup than its metadata.
-    let is_standalone = registration.standalone.is_some();
-    if is_later || is_standalone || mutants::is_on(Mutant::OlderRunRegisters) {
+    // A standalone run cannot outlive the next start on its metadata, and its registration is never
+    // delayed. Its generation can be ahead of a data directory that comes from an older backup.
+    let was_standalone =
+        before.is_empty() && (registration.standalone.is_some() || !after.is_empty());
+    if is_later || was_standalone || mutants::is_on(Mutant::OlderRunRegisters) {
         Ok(())
     } else {
         Err(stale)

@@ -1,6 +1,6 @@
 //! Tests for the counters of a controller whose metadata may have been rolled back.
 
-use controller::image::FIRST_LEADER_EPOCH_MAX;
+use controller::image::{DirectoryId, FIRST_LEADER_EPOCH_MAX};
 use controller::request::{Registration, Standalone};
 use controller::{Request, snapshot};
 use types::mirror::COPIED_PRODUCER_BIT;
@@ -139,20 +139,27 @@ fn a_standalone_node_skips_incarnations_beyond_its_newest_log() {
 
 #[test]
 fn a_standalone_node_registers_with_data_that_is_older_than_its_metadata() {
-    let mut harness = with_topic();
-    restart(&mut harness, 1, None);
-    let current = harness.image().broker(NODE).unwrap();
-    let mut older = Registration {
-        replaces: Some(current.epoch),
-        ..registration(1)
-    };
-    older.run.generation = current.run.generation - 1;
-    let run = older.run;
-    harness.register(older.clone()).unwrap_err();
-    older.standalone = Some(Standalone {
+    let standalone = Standalone {
         random: 5,
         epochs_above: None,
-    });
-    harness.register(older).unwrap();
-    assert_eq!(harness.image().broker(NODE).unwrap().run, run);
+    };
+    // It starts alone again, or as the first node of a cluster.
+    for (standalone, directories) in [
+        (Some(standalone), vec![]),
+        (None, vec![DirectoryId([7; 16])]),
+    ] {
+        let mut harness = with_topic();
+        restart(&mut harness, 1, None);
+        let current = harness.image().broker(NODE).unwrap();
+        let mut older = Registration {
+            replaces: Some(current.epoch),
+            standalone,
+            directories,
+            ..registration(1)
+        };
+        older.run.generation = current.run.generation - 1;
+        let run = older.run;
+        harness.commit(&Request::RegisterBroker(older)).unwrap();
+        assert_eq!(harness.image().broker(NODE).unwrap().run, run);
+    }
 }
