@@ -77,13 +77,13 @@ macro_rules! atomic {
             }
 
             #[track_caller]
-            pub fn fetch_update(
+            pub fn try_update(
                 &self,
                 success: Ordering,
                 failure: Ordering,
                 update: impl FnMut($value) -> Option<$value>,
             ) -> Result<$value, $value> {
-                self.0.fetch_update(effective("fetch_update", success), failure, update)
+                self.0.fetch_update(effective("try_update", success), failure, update)
             }
 
             $(
