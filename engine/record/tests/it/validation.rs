@@ -583,6 +583,8 @@ fn lz4_frame_without_an_end_mark_is_rejected() {
         let frame = FrameInfo::new().content_checksum(has_checksum);
         let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
         encoder.write_all(&record(&NULLS)).expect("memory suffices");
+        // Like that of the Java client, the header then has no content size.
+        encoder.flush().expect("memory suffices");
         let body = encoder.finish().expect("memory suffices");
         assert!(
             validate_produced(&with_compressed_body(Compression::Lz4, 1, &body), &OPEN).is_ok()

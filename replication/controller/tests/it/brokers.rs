@@ -185,6 +185,22 @@ fn a_replaced_disk_registers_only_after_fencing_and_is_not_eligible() {
 }
 
 #[test]
+fn an_older_run_on_the_same_directory_cannot_register() {
+    let mut harness = cluster(2, &[&[1, 2]]);
+    harness.register(on(&[1], 1)).unwrap();
+    let current = Some(harness.epoch(1));
+    let older = Registration {
+        replaces: current,
+        ..on(&[1], 1)
+    };
+    let node = NodeId(1);
+    assert_eq!(
+        harness.commit(&Request::RegisterBroker(older)),
+        Err(DecideError::StaleBrokerEpoch { node, current })
+    );
+}
+
+#[test]
 fn only_the_latest_process_of_a_broker_can_register() {
     let mut harness = cluster(2, &[&[1, 2]]);
     let current = harness.epoch(1);
