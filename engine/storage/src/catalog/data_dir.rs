@@ -36,6 +36,7 @@ pub struct DataDir {
     clean_generation: Option<u32>,
     /// The machine's current boot ID, or zero if it is unknown.
     boot: u64,
+    was_in_cluster: bool,
     pub(super) has_removed: Cell<bool>,
     _lock: DirLock,
 }
@@ -108,6 +109,7 @@ impl DataDir {
         fs::sync_dir(&logs).await?;
         let has_removed = listed.iter().any(|it| layout.removed().ends_with(&it.name));
         Ok(Self {
+            was_in_cluster: listed.iter().any(|it| it.name == REGISTERED_NAME),
             has_removed: Cell::new(has_removed),
             layout,
             meta,
@@ -195,6 +197,11 @@ impl DataDir {
             _ => None,
         };
         recorded.unwrap_or(self.meta.generation - 1)
+    }
+
+    /// Returns whether an earlier run has tried to register in a cluster.
+    pub fn was_in_cluster(&self) -> bool {
+        self.was_in_cluster
     }
 
     /// Durably records that the current run is about to register.

@@ -654,7 +654,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                     self.refusals.warn(&other, reason.to_owned());
                 }
                 Err(MessageError::Forked) => {
-                    let reason = "their metadata has diverged: keep the data directories of all nodes, and see \"The metadata has diverged\" in docs/cluster.md";
+                    let reason = "their metadata has diverged: keep the data directories of all nodes, and see \"The metadata has diverged\" in docs/recovery.md";
                     self.refusals.warn(&other, reason.to_owned());
                 }
                 Err(MessageError::Diverged) => {

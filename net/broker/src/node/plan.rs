@@ -106,7 +106,9 @@ pub enum StartError {
     #[error("the broker cannot be registered")]
     RegistrationRejected(#[from] CallError),
     /// The node was started standalone, but its data belongs to a cluster.
-    #[error("this node belongs to a cluster: set quorum.voters and cluster.secret.file")]
+    #[error(
+        "this node belongs to a cluster: set quorum.voters and cluster.secret.file, and start it with `riverrun serve`"
+    )]
     NotStandalone,
     #[error(
         "this node has replicas of the tiered topic {topic}: set remote.log.storage.system.enable to true, and remote.storage.url to its store"
@@ -126,19 +128,19 @@ pub enum StartError {
     #[error(
         "this controller lacks metadata that node {other} has committed, because a voter was restored from an older \
          copy: keep the data directories of all nodes, and run `riverrun recover-quorum` on a node that has the \
-         latest metadata (see \"The metadata has diverged\" in docs/cluster.md)"
+         latest metadata (see \"The metadata has diverged\" in docs/recovery.md)"
     )]
     RolledBack { other: NodeId },
     #[error(
         "the controller, node {controller}, lacks metadata that this node has committed, because a voter was restored \
          from an older copy or the quorum was recovered twice: keep this node's data directories, which may hold the \
-         only copy of acknowledged records (see \"The metadata has diverged\" in docs/cluster.md)"
+         only copy of acknowledged records (see \"The metadata has diverged\" in docs/recovery.md)"
     )]
     Diverged { controller: NodeId },
     #[error(
         "this node has started a new cluster, but node {other} expects it to be a voter of an existing one: if the \
          voters have lost their data, keep that of the brokers and run `riverrun recover-quorum` on one of them (see \
-         \"The only controller is lost\" in docs/cluster.md); otherwise, correct quorum.voters on node {other}"
+         \"The only controller is lost\" in docs/recovery.md); otherwise, correct quorum.voters on node {other}"
     )]
     ClusterExists { other: NodeId },
     /// The node has stopped cleanly and must be restarted.

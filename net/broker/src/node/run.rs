@@ -520,6 +520,13 @@ async fn open_controller(
     plan: &Plan,
     data: &DataDir,
 ) -> Result<Rc<ControllerDriver>, StartError> {
+    // A member without its metadata would found a second quorum, and set all its logs aside.
+    if data.was_in_cluster() {
+        let stored = Box::pin(MetadataLog::read(data.layout().path())).await;
+        if stored.map_err(StartError::of_standalone)?.is_none() {
+            return Err(StartError::NotStandalone);
+        }
+    }
     let metadata = initial_metadata(&plan.config);
     let id = VoterId::new(data.node(), data.directory_id().0);
     let log = MetadataLog::open(data.layout(), id).await;
