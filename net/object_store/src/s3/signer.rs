@@ -53,8 +53,12 @@ impl Signer {
     ) -> Self {
         let environment = StaticEnv {
             home_dir: None,
-            // Compose files and charts set the variables that they do not need to nothing.
-            envs: variables.filter(|(_, value)| !value.is_empty()).collect(),
+            envs: variables
+                // Compose files and charts set the variables that they do not need to nothing.
+                .filter(|(_, value)| !value.is_empty())
+                // It may be left over from other keys, and the store knows whether these still work.
+                .filter(|(name, _)| name != "AWS_CREDENTIAL_EXPIRATION")
+                .collect(),
         };
         let context = Context::new()
             .with_env(environment)

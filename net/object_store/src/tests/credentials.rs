@@ -98,6 +98,16 @@ const STATIC: [(&str, &str); 2] = [
 ];
 
 #[test]
+fn static_keys_ignore_an_expiration_in_the_environment() {
+    for expiration in ["2001-01-01T00:00:00Z", "yesterday"] {
+        let mut variables = STATIC.to_vec();
+        variables.push(("AWS_CREDENTIAL_EXPIRATION", expiration));
+        let found = sign("credentials.source=static", &variables);
+        assert_eq!(found, (Ok("static".to_owned()), 0), "{expiration}");
+    }
+}
+
+#[test]
 fn each_source_is_asked_once_while_its_credentials_are_valid() {
     let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(token.path(), "token").unwrap();
