@@ -168,11 +168,12 @@ impl Run {
     /// clients as a standalone node.
     pub(super) fn start_alone(&mut self, node: NodeId) -> Checked {
         self.heal()?;
-        // The only voter needs no other node, and may become a single node again.
-        if self.voters() == [node] {
-            return Ok(());
-        }
+        // The quorum does not need the metadata of a node without a vote.
+        let is_emptied = node.0 % 2 == 0 && !self.voters().contains(&node);
         self.stop(node)?;
+        if is_emptied {
+            self.cluster.empty_metadata(node);
+        }
         self.trace(&format!("node {node} starts without quorum.voters"));
         let config = self.fleet.config(node, false);
         let broker = self.cluster.node(node);
@@ -191,6 +192,9 @@ impl Run {
             );
         }
         self.start(node);
+        if is_emptied {
+            self.heal()?;
+        }
         Ok(())
     }
 }
