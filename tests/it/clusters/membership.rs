@@ -47,7 +47,9 @@ fn a_voter_with_an_older_or_missing_metadata_log_catches_up_and_keeps_its_logs()
         } else {
             std::fs::create_dir(&metadata).unwrap();
         }
-        assert_refuses_to_start_alone(&nodes, id);
+        let log = fail_to_start_alone(&nodes, id);
+        assert!(log.contains("belongs to a cluster"), "{log}");
+        assert_eq!(log.contains("has no metadata"), !has_copy, "{log}");
         nodes.spawn(id, &[]);
         nodes.await_log(id, " ready");
         assert!(!nodes.data(id).join("unknown").exists());
@@ -62,21 +64,24 @@ fn a_member_that_is_started_alone_exits_with_the_reason() {
         nodes.run_ok("topic create t -p 1 -r 1", b"");
         nodes.run_ok("produce t", b"1\n");
         (1..=count).for_each(|id| nodes.kill(id));
-        (1..=count).for_each(|id| assert_refuses_to_start_alone(&nodes, id));
+        for id in 1..=count {
+            let log = fail_to_start_alone(&nodes, id);
+            assert!(log.contains("belongs to a cluster: set"), "{log}");
+        }
         nodes.start_all();
         assert_eq!(nodes.run_ok("consume t -n 1", b""), "1\n");
     }
 }
 
-fn assert_refuses_to_start_alone(nodes: &Nodes, id: usize) {
+/// Starts a member without its cluster settings, and returns the log of its failure.
+fn fail_to_start_alone(nodes: &Nodes, id: usize) -> String {
     let settings = [
         format!("node.id={id}"),
         format!("data.dir={}", nodes.data(id).display()),
         "listen=127.0.0.1:0".to_owned(),
         "cores=1".to_owned(),
     ];
-    let log = Node::serve().settings(&settings).fail();
-    assert!(log.contains("belongs to a cluster: set"), "{log}");
+    Node::serve().settings(&settings).fail()
 }
 
 #[test]

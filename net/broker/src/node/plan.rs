@@ -110,6 +110,12 @@ pub enum StartError {
         "this node belongs to a cluster: set quorum.voters and cluster.secret.file, and start it with `riverrun serve`"
     )]
     NotStandalone,
+    /// Unlike the other members, the only voter must not simply be started with its cluster settings.
+    #[error(
+        "this node belongs to a cluster, and has no metadata: see \"One metadata log is corrupt or outdated\" in \
+         docs/recovery.md"
+    )]
+    MemberWithoutMetadata,
     #[error(
         "this node has replicas of the tiered topic {topic}: set remote.log.storage.system.enable to true, and remote.storage.url to its store"
     )]

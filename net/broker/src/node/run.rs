@@ -524,7 +524,7 @@ async fn open_controller(
     if data.was_in_cluster() {
         let stored = Box::pin(MetadataLog::read(data.layout().path())).await;
         if stored.map_err(StartError::of_standalone)?.is_none() {
-            return Err(StartError::NotStandalone);
+            return Err(StartError::MemberWithoutMetadata);
         }
     }
     let metadata = initial_metadata(&plan.config);
