@@ -55,6 +55,8 @@ types::mutants! {
         DeafBrokerKeepsLease,
         /// A node whose metadata log hangs keeps its lease.
         HungDiskKeepsLease,
+        /// A Metadata response names a controller that is not among its brokers.
+        UnlistedControllerNamed,
         /// A disk that hangs only reads keeps its leaders.
         HungReadsIgnored,
         /// A disk that fails every read keeps its leaders.

@@ -130,6 +130,7 @@ const CLUSTER_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::HungShardKeepsClients),
     Mutant::Broker(Broker::DeafBrokerKeepsLease),
     Mutant::Broker(Broker::HungDiskKeepsLease),
+    Mutant::Broker(Broker::UnlistedControllerNamed),
     Mutant::Broker(Broker::IsolatedLeaderServes),
     Mutant::Broker(Broker::FollowersNotProbed),
     Mutant::Broker(Broker::StaleMetadataKeepsClients),

@@ -5,13 +5,14 @@ use quorum::{Replica, Status, TICK};
 use server::{ClientSoftware, Outcome, Request, Session};
 use types::{ErrorCode, NodeId};
 use wire::messages::describe_cluster::{self, ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
-use wire::messages::{api_versions, describe_quorum};
+use wire::messages::{api_versions, describe_quorum, metadata};
 
 use crate::api::{
     Access, Address, HandlerResult, RequestContext, address, decode, is_librdkafka, on, op,
     outcome, refusal_text, respond,
 };
 use crate::controller::{ControllerClient, features, members};
+use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
 /// The first version of ApiVersions that has the client's software name and version.
@@ -112,7 +113,11 @@ fn controller_id(shard: &Shard) -> i32 {
 ///
 /// A node that may be cut off names another one, so that clients leave it. A new connection gets
 /// the real controller ID or -1, because during an election the other node may have failed.
-pub(super) fn admin_target(shard: &Shard, session: &Session) -> i32 {
+///
+/// Clients wait for a controller that is not among the `listed` brokers, so a listed one replaces
+/// it. The controller's broker can be fenced, if only in the stale metadata of a node whose disk
+/// hangs.
+pub(super) fn admin_target(shard: &Shard, session: &Session, listed: &[metadata::Broker]) -> i32 {
     let (known, own, timeout) = (
         controller_id(shard),
         shard.node(),
@@ -124,11 +129,17 @@ pub(super) fn admin_target(shard: &Shard, session: &Session) -> i32 {
     let is_dead_end = (known == NO_NODE || known == own.0)
         && shard.health().contact().is_doubtful(timeout)
         && (is_returning || runtime::now().since(session.opened()) >= timeout);
-    if !is_dead_end {
+    let is_unlisted = known != NO_NODE
+        && !listed.iter().any(|it| it.node_id == known)
+        && !is_on(Mutant::UnlistedControllerNamed);
+    if !is_dead_end && !is_unlisted {
         return known;
     }
-    let others = brokers(shard, session).filter(|it| !it.is_fenced && it.node != own);
-    let next = others.map(|it| it.node).min_by_key(|&it| (it < own, it));
+    let active = brokers(shard, session).filter(|it| !it.is_fenced);
+    let candidates = active
+        .map(|it| it.node)
+        .filter(|&it| it != own || is_unlisted);
+    let next = candidates.min_by_key(|&it| (it <= own, it));
     next.map_or(known, |it| it.0)
 }
 

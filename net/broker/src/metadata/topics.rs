@@ -62,18 +62,19 @@ pub(crate) async fn metadata(
     };
     // The brokers and the leaders must come from the same image, whatever changes during a yield.
     let image = Image::clone(&shard.image());
+    let listed: Vec<_> = brokers(shard, session)
+        .filter(|broker| !broker.is_fenced || fenced.is_listed(shard, session, broker.node))
+        .map(|broker| Broker {
+            node_id: broker.node.0,
+            host: broker.address.host,
+            port: broker.address.port.into(),
+            rack: broker.rack,
+        })
+        .collect();
     let mut response = Response {
-        brokers: brokers(shard, session)
-            .filter(|broker| !broker.is_fenced || fenced.is_listed(shard, session, broker.node))
-            .map(|broker| Broker {
-                node_id: broker.node.0,
-                host: broker.address.host,
-                port: broker.address.port.into(),
-                rack: broker.rack,
-            })
-            .collect(),
         cluster_id: Some(shard.cluster_id().to_owned()),
-        controller_id: admin_target(shard, session),
+        controller_id: admin_target(shard, session, &listed),
+        brokers: listed,
         cluster_authorized_operations: if body.include_cluster_authorized_operations {
             cluster_operations(context)
         } else {

@@ -44,11 +44,25 @@ pub(super) async fn track_leader(context: Rc<ClientContext>, view: Rc<View>, mut
             };
             let request = client::metadata::request(Some(&[TOPIC]), false);
             match link.call(&context, &request).await {
-                Ok(response) => update_view(&context, &view, &response),
+                Ok(response) => {
+                    check_controller(&context, &response);
+                    update_view(&context, &view, &response);
+                }
                 Err(_) => links[index] = None,
             }
         }
         pause(&mut rng, 5, 20).await;
+    }
+}
+
+/// Kafka's admin clients can send nothing to a controller whose address they are not told.
+fn check_controller(context: &ClientContext, response: &metadata::Response) {
+    let controller = response.controller_id;
+    let listed: Vec<_> = response.brokers.iter().map(|it| it.node_id).collect();
+    if controller >= 0 && !listed.is_empty() && !listed.contains(&controller) {
+        context.unexpected(format!(
+            "Metadata names the controller {controller}, but lists only the brokers {listed:?}"
+        ));
     }
 }
 
