@@ -183,6 +183,10 @@ pub mod shares {
             AcquiredBeyondResponse,
             /// A partition is assigned without a stored start, which is left to its first fetch.
             AssignedBeforeStart,
+            /// A leader whose metadata lags finds a start by the group's former configs.
+            StartFromStaleConfig,
+            /// A leader whose metadata lags proposes such a start at a fetch.
+            OpenFromStaleConfig,
             /// A record is finished before its copy in the dead-letter topic is committed.
             FinishedBeforeCopy,
             /// The leader of a dead-letter topic responds before the copy is committed.

@@ -50,8 +50,9 @@ pub(crate) const FORK_MEMORY: u64 = 40;
 /// After this long, an in-flight snapshot is considered lost and an unused one is dropped.
 pub(crate) const SNAPSHOT_TIMEOUT: u64 = 48;
 
-/// A read fails if it is not confirmed within this time.
-pub(crate) const READ_TIMEOUT: u64 = 12;
+/// A read fails if it is not confirmed within this time, which must exceed the longest round trip
+/// and sync. A leader that steps down fails its reads earlier.
+pub(crate) const READ_TIMEOUT: u64 = 160;
 
 /// A leader that has not heard from a majority for this long may have been replaced. This does not
 /// depend on its own timeouts, because those of the other voters may be shorter.

@@ -204,6 +204,8 @@ const QUEUES_MUTANTS: &[Mutant] = &[
     Mutant::Serving(Serving::AbortedDelivered),
     Mutant::Serving(Serving::AcquiredBeyondResponse),
     Mutant::Serving(Serving::AssignedBeforeStart),
+    Mutant::Serving(Serving::StartFromStaleConfig),
+    Mutant::Serving(Serving::OpenFromStaleConfig),
     Mutant::Serving(Serving::FinishedBeforeCopy),
     Mutant::Serving(Serving::CopyAcknowledgedEarly),
 ];

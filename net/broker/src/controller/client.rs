@@ -115,6 +115,19 @@ impl ControllerClient {
         advanced.await.unwrap_or(Err(ControlError::Stopping))
     }
 
+    /// Waits until every shard's image has the changes that the controller has confirmed so far.
+    pub(crate) async fn catch_up(&self, deadline: Monotonic) -> Result<(), ControlError> {
+        let caught_up = self.on_shard_zero(move |shard, local| async move {
+            shard.ready().await;
+            match local.lifecycle() {
+                Some(lifecycle) => lifecycle.catch_up(deadline).await,
+                // A standalone node confirms a change only once every shard has applied it.
+                None => Ok(()),
+            }
+        });
+        caught_up.await.unwrap_or(Err(ControlError::Stopping))
+    }
+
     /// Returns this node's view of the controller quorum, or `None` if the node is stopping.
     pub(crate) async fn quorum_status(&self) -> Option<Status> {
         let status = self.on_shard_zero(|shard, local| async move {

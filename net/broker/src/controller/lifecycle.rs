@@ -69,6 +69,12 @@ pub(crate) struct BrokerLifecycle {
     health: BrokerHealth,
     /// The node that was last known to be the controller.
     last_controller: Cell<Option<NodeId>>,
+    /// Allows one call of [`Self::catch_up`] at a time, because heartbeats use the same connection.
+    catching_up: Semaphore,
+    /// The number of the last such call that has begun.
+    catch_up_begun: Cell<u64>,
+    /// The number of the last one that has ended, and the revision that it has returned.
+    catch_up_ended: Cell<(u64, Option<u64>)>,
     forwarder: Forwarder,
     /// Passes client requests to the controller one at a time, so that a burst cannot delay a
     /// leader election.
@@ -96,6 +102,9 @@ impl BrokerLifecycle {
             epoch: Cell::new(None),
             health,
             last_controller: Cell::new(None),
+            catching_up: Semaphore::new(1),
+            catch_up_begun: Cell::new(0),
+            catch_up_ended: Cell::new((0, None)),
         }
     }
 
@@ -389,6 +398,37 @@ impl BrokerLifecycle {
         let revision = u64::try_from(applied.revision).unwrap_or(0);
         let applied = self.controller.wait_for_revision(revision);
         self.with_deadline(deadline, applied).await.map(drop)
+    }
+
+    /// Asks the controller for its revision, and waits until this node has applied it. Tasks that
+    /// wait for their turn share the next call.
+    pub(super) async fn catch_up(&self, deadline: Monotonic) -> Result<(), ControlError> {
+        // A call that has already begun may have missed a change.
+        let outdated = self.catch_up_begun.get();
+        let turn = self
+            .with_deadline(deadline, self.catching_up.acquire(1))
+            .await?;
+        // Others depend on the call, so it has its own timeout instead of this task's deadline.
+        if self.catch_up_ended.get().0 <= outdated {
+            let number = self.catch_up_begun.get() + 1;
+            self.catch_up_begun.set(number);
+            let revision = Box::pin(self.latest_revision()).await;
+            self.catch_up_ended.set((number, revision));
+        }
+        let revision = self.catch_up_ended.get().1;
+        drop(turn);
+        let applied =
+            (self.controller).wait_for_revision(revision.ok_or(ControlError::Unavailable)?);
+        self.with_deadline(deadline, applied).await
+    }
+
+    async fn latest_revision(&self) -> Option<u64> {
+        // Every release responds to an empty report with its revision.
+        let call = ReportLogEnds {
+            broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
+            logs: Vec::new(),
+        };
+        u64::try_from(self.call_controller(&call).await.ok()?.revision).ok()
     }
 
     /// Reports the log ends of leaderless partitions to the controller.

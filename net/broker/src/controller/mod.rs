@@ -38,7 +38,7 @@ pub(crate) use admission::full_listener_reason;
 pub use client::LocalController;
 pub(crate) use client::{ControllerClient, mode};
 pub use driver::ControllerDriver;
-pub(crate) use driver::fresh_topic_id;
+pub(crate) use driver::{CONTROLLER_WAIT, fresh_topic_id};
 pub use error::ControlError;
 pub(crate) use error::{UNEXPECTED_REPLY, control_code, decide_code, refused};
 pub(crate) use features::update_features;

@@ -12,12 +12,13 @@
 //! single-node quorum needs no timer.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use quorum::{
-    Change, Generations, Member, MessageError, Output, ProposeError, Role, Run, Status, TICK,
-    WriteId,
+    Change, Generations, Member, MessageError, Output, ProposeError, ReadId, Role, Run, Status,
+    TICK, WriteId,
 };
 use runtime::{LocalQueue, Queue, Sender, TaskGroup, Watch, oneshot, race};
 use storage::MetadataLog;
@@ -143,6 +144,8 @@ pub(crate) struct QuorumDriver<S> {
     /// A snapshot from the leader that has not been written yet.
     installing: RefCell<Option<LogContent>>,
     proposal: RefCell<Option<Proposal>>,
+    /// The tasks that wait for a majority to confirm the leadership.
+    reads: RefCell<BTreeMap<ReadId, Sender<bool>>>,
     leader: Cell<Option<NodeId>>,
     /// Whether this node leads and has applied all entries from earlier terms.
     leads: Watch<bool>,
@@ -196,6 +199,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             is_damaged: Watch::new(false),
             installing: RefCell::default(),
             proposal: RefCell::default(),
+            reads: RefCell::default(),
             leader: Cell::new(None),
             leads: Watch::new(false),
             is_confirmed: Cell::new(false),
@@ -425,6 +429,23 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         outcome.map(|()| id.index)
     }
 
+    /// Makes a linearizable read. Returns whether a majority has confirmed that this node still
+    /// leads, in which case the state has everything that was committed before the call.
+    pub(crate) async fn confirm_read(&self) -> bool {
+        // Without ticks, a read would never time out.
+        if !self.leads.get() || self.is_suspended() {
+            return false;
+        }
+        self.check_stall();
+        let Ok(id) = self.member.borrow_mut().read() else {
+            return false;
+        };
+        let (sender, receiver) = oneshot();
+        self.reads.borrow_mut().insert(id, sender);
+        self.process_outputs();
+        receiver.await.unwrap_or(false)
+    }
+
     /// Executes the member's outputs, and leaves the quorum if that fails.
     fn process_outputs(&self) {
         if !self.has_left()
@@ -450,6 +471,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
     pub(super) fn exit(&self, exit_reason: ExitReason) {
         self.exit_reason.borrow_mut().get_or_insert(exit_reason);
         self.proposal.take();
+        self.reads.take();
         self.leads.set(false);
         self.is_confirmed.set(false);
         self.needs_ticks.set(false);
@@ -489,8 +511,11 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                     let voters = voters.collect::<Vec<_>>().join(", ");
                     tracing::debug!(voters, "this node leads the controller quorum");
                 }
-                // This driver never requests reads.
-                Output::Read { .. } => {}
+                Output::Read { id, is_confirmed } => {
+                    if let Some(waiter) = self.reads.borrow_mut().remove(&id) {
+                        let _cancelled = waiter.send(is_confirmed);
+                    }
+                }
             }
         }
         let member = self.member.borrow();

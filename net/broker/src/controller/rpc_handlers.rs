@@ -265,6 +265,12 @@ impl RpcHandler for calls::ReportLogEnds {
             Some((partition_id(it.topic_id, it.partition)?, log))
         };
         let active = service.active()?;
+        if self.logs.is_empty() {
+            // The broker only wants the revision, which is outdated on a deposed controller.
+            let is_current = active.controller().quorum().confirm_read().await;
+            let revision = is_current.then(|| applied(active));
+            return revision.ok_or(CallRejection::NotController);
+        }
         let ends = self.logs.into_iter().filter_map(end);
         active.on_log_ends(ends).await?;
         Ok(applied(active))

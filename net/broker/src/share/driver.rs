@@ -186,7 +186,7 @@ async fn store(shares: &Rc<Shares>, led: &Led) -> Result<(), Refusal> {
 /// A repeated Open proposes the same start, or it would skip what was produced meanwhile (D6).
 async fn open(shares: &Shares, led: &Led, proposal: &mut Proposal) -> Result<(), Refusal> {
     let start = proposal
-        .resolve(&led.shard, &led.group, led.partition.id())
+        .resolve(shares, &led.group, led.partition.id())
         .await?;
     let started = led.machine.borrow_mut().start_open(start);
     let (end, open) = started.expect("an Open is due");

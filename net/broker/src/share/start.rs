@@ -14,6 +14,8 @@ use wire::cluster::shares::{FindStarts, FoundStarts, Start};
 use super::led::{isolation_of, leader};
 use super::service::Shares;
 use crate::api::partition_id;
+use crate::controller::CONTROLLER_WAIT;
+use crate::mutants::shares::{Mutant, is_on};
 use crate::partition::{Isolation, PartitionOp, PartitionOpResult, Role};
 use crate::shard::{READ_TIME_MAX, Shard, execute_each};
 
@@ -24,6 +26,14 @@ pub(super) const FIND_TIME_MAX: Duration = READ_TIME_MAX.saturating_mul(2);
 impl Shares {
     /// Serves a coordinator. This needs no room in the pool, and leaves no state behind.
     pub(super) async fn find_starts(&self, call: &FindStarts) -> FoundStarts {
+        let deadline = runtime::now().after(FIND_TIME_MAX);
+        // A start is final, and this node may still lack a config that was set before the group
+        // subscribed.
+        let caught_up = self.coordinators.controller.catch_up(deadline);
+        if !is_on(Mutant::StartFromStaleConfig) && caught_up.await.is_err() {
+            return FoundStarts { starts: Vec::new() };
+        }
+        let time_left = deadline.since(runtime::now());
         let subscribed_at = TimestampMs(call.subscribed_at);
         let find_one = async |index: i32| {
             let group: GroupId = call.group.parse().ok()?;
@@ -34,7 +44,7 @@ impl Shares {
             pending.await.ok()?
         };
         let all = call.partitions.iter();
-        let all = all.map(|&index| runtime::timeout(FIND_TIME_MAX, find_one(index)));
+        let all = all.map(|&index| runtime::timeout(time_left, find_one(index)));
         let found = join_all(all.collect()).await.into_iter();
         FoundStarts {
             starts: found.flatten().flatten().collect(),
@@ -50,8 +60,8 @@ async fn find(
 ) -> Option<Start> {
     let (partition, epoch) = leader(&shard, id).ok()?;
     let mut proposal = Proposal::default();
-    proposal.begin(&shard, &group, id, subscribed_at).await;
-    let offset = proposal.search(&shard, &group, id).await.ok()?;
+    proposal.begin(&shard, id, subscribed_at).await;
+    let offset = proposal.choose(&shard, &group, id).await?;
     // A power failure must not take the log's end below the start (D9).
     partition.log().durable_to(offset).await.ok()?;
     (partition.role() == Role::Leader(epoch)).then(|| Start {
@@ -65,83 +75,99 @@ async fn find(
 /// from the end of an outage, would skip records (D6).
 #[derive(Default)]
 pub(super) struct Proposal {
-    offset: Option<Offset>,
-    /// The timestamp that has yet to be searched. `offset` applies if no record has reached it.
-    search: Option<TimestampMs>,
-    /// Whether the latest attempt left out the search.
-    was_search_skipped: bool,
+    /// The time from which an age counts.
+    began: Option<TimestampMs>,
+    /// The log's end, which is read first so that no record can arrive between that and a search.
+    end: Option<Offset>,
+    /// The end for `read_committed`. Both are kept, because the config may have yet to arrive.
+    stable_end: Option<Offset>,
+    chosen: Option<Offset>,
+    /// Whether the latest attempt proposed no start.
+    was_omitted: bool,
 }
 
 impl Proposal {
     /// Returns the start for the next Open. After a failure, it may be called again.
     ///
-    /// Each search follows an attempt without a start, so that a group which has one does not
-    /// depend on old records.
+    /// Choosing a start can need the controller or old records. It then follows an attempt without
+    /// a start, so that a group which has one depends on neither, unless its coordinator runs 0.5.0.
     pub(super) async fn resolve(
         &mut self,
-        shard: &Rc<Shard>,
+        shares: &Shares,
         group: &GroupId,
         id: TopicPartition,
     ) -> Result<Option<Offset>, Refusal> {
-        self.begin(shard, group, id, runtime::expiry_time()).await;
+        let shard = &shares.shard;
+        self.begin(shard, id, runtime::expiry_time()).await;
         // The coordinator may run a release that does not know the call.
-        if self.offset.is_none() || shard.image().level() < LEVEL_SHARE_GROUPS {
+        if shard.image().level() < LEVEL_SHARE_GROUPS {
             return Err(Refusal::Unavailable);
         }
-        self.was_search_skipped = self.search.is_some() && !self.was_search_skipped;
-        if self.was_search_skipped {
+        if self.chosen.is_some() {
+            return Ok(self.chosen);
+        }
+        let may_lag = shard.is_clustered() && !is_on(Mutant::OpenFromStaleConfig);
+        let needs_search = matches!(reset(shard, group), OffsetReset::ByDuration(_));
+        self.was_omitted = (may_lag || needs_search) && !self.was_omitted;
+        if self.was_omitted {
             return Ok(None);
         }
-        self.search(shard, group, id).await.map(Some)
+        if may_lag {
+            let deadline = runtime::now().after(CONTROLLER_WAIT);
+            let caught_up = shares.coordinators.controller.catch_up(deadline);
+            caught_up.await.or(Err(Refusal::Unavailable))?;
+        }
+        let chosen = self.choose(shard, group, id).await;
+        self.chosen = Some(chosen.ok_or(Refusal::Unavailable)?);
+        Ok(self.chosen)
     }
 
-    /// Completes what [`Self::begin`] has left. That has read the end first, so that no record can
-    /// arrive between the two.
-    async fn search(
-        &mut self,
+    /// Notes what depends on the time of the first attempt.
+    async fn begin(&mut self, shard: &Rc<Shard>, id: TopicPartition, now: TimestampMs) {
+        self.began.get_or_insert(now);
+        if self.end.is_none() {
+            self.end = offset(shard, id, PartitionOp::End(Isolation::ReadUncommitted)).await;
+        }
+        if self.stable_end.is_none() {
+            self.stable_end = offset(shard, id, PartitionOp::End(Isolation::ReadCommitted)).await;
+        }
+    }
+
+    /// Applies the config that the shard has now.
+    async fn choose(
+        &self,
         shard: &Rc<Shard>,
         group: &GroupId,
         id: TopicPartition,
-    ) -> Result<Offset, Refusal> {
-        let end = self.offset.ok_or(Refusal::Unavailable)?;
-        let Some(time) = self.search else {
-            return Ok(end);
+    ) -> Option<Offset> {
+        let isolation = isolation(shard, group);
+        let end = match isolation {
+            Isolation::ReadUncommitted => self.end,
+            Isolation::ReadCommitted => self.stable_end,
         };
+        let age = match reset(shard, group) {
+            OffsetReset::Earliest => return offset(shard, id, PartitionOp::Start).await,
+            OffsetReset::Latest => return end,
+            OffsetReset::ByDuration(age) => i64::try_from(age.as_millis()).unwrap_or(i64::MAX),
+        };
+        let (end, time) = (end?, self.began?.0.saturating_sub(age).max(0));
         let deadline = runtime::now().after(READ_TIME_MAX);
-        let op = PartitionOp::AtTimestamp(time, isolation(shard, group), deadline);
-        let Some(PartitionOpResult::At(found)) = look_up(shard, id, op).await else {
-            return Err(Refusal::Unavailable);
-        };
-        self.search = None;
-        Ok(*(self.offset).insert(found.map_or(end, |it| it.offset.min(end))))
+        let op = PartitionOp::AtTimestamp(TimestampMs(time), isolation, deadline);
+        match look_up(shard, id, op).await? {
+            PartitionOpResult::At(found) => Some(found.map_or(end, |it| it.offset.min(end))),
+            _ => None,
+        }
     }
+}
 
-    /// Does the part that needs no search. An age counts from `now`.
-    async fn begin(
-        &mut self,
-        shard: &Rc<Shard>,
-        group: &GroupId,
-        id: TopicPartition,
-        now: TimestampMs,
-    ) {
-        if self.offset.is_some() {
-            return;
-        }
-        let reset = OffsetReset::of(shard.image().group_configs(group.as_str()));
-        if let OffsetReset::ByDuration(age) = reset {
-            let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-            let time = TimestampMs(now.0.saturating_sub(age_ms).max(0));
-            self.search.get_or_insert(time);
-        }
-        let op = match reset {
-            OffsetReset::Earliest => PartitionOp::Start,
-            OffsetReset::Latest | OffsetReset::ByDuration(_) => {
-                PartitionOp::End(isolation(shard, group))
-            }
-        };
-        if let Some(PartitionOpResult::Offset { offset, .. }) = look_up(shard, id, op).await {
-            self.offset = Some(offset);
-        }
+fn reset(shard: &Shard, group: &GroupId) -> OffsetReset {
+    OffsetReset::of(shard.image().group_configs(group.as_str()))
+}
+
+async fn offset(shard: &Rc<Shard>, id: TopicPartition, op: PartitionOp) -> Option<Offset> {
+    match look_up(shard, id, op).await? {
+        PartitionOpResult::Offset { offset, .. } => Some(offset),
+        _ => None,
     }
 }
 

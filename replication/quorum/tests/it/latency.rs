@@ -23,6 +23,8 @@ struct Network {
     unsynced: BTreeMap<VoterId, WriteId>,
     /// The members that reach only each other.
     isolated: BTreeSet<VoterId>,
+    /// Whether each read that has ended was confirmed.
+    reads: Vec<bool>,
 }
 
 impl Network {
@@ -97,6 +99,7 @@ impl Network {
                     let due = self.now + self.latency;
                     self.in_flight.push_back((due, id, to, message));
                 }
+                Output::Read { is_confirmed, .. } => self.reads.push(is_confirmed),
                 _ => {}
             }
         }
@@ -156,6 +159,21 @@ fn distant_voters_and_slow_disks_elect_a_lasting_leader_within_15_seconds() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn distant_voters_confirm_a_read() {
+    // The round trips take 0.4 and 1.4 seconds.
+    for latency in [8, 28] {
+        let mut network = Network::new(1..4);
+        network.elect().unwrap();
+        network.latency = latency;
+        (0..12).for_each(|_| _ = network.elect());
+        let leader = network.leaders()[0];
+        network.members.get_mut(&leader).unwrap().read().unwrap();
+        network.elect();
+        assert_eq!(network.reads, [true], "with a latency of {latency}");
     }
 }
 

@@ -23,8 +23,8 @@ use crate::scenarios::transactions::caller::{Caller, Target};
 use crate::scenarios::transactions::periods::Cause;
 use crate::scenarios::transactions::topics::{self, JOB_TOPICS, Partition};
 
-const EPOCH_JOIN: i32 = 0;
-const EPOCH_LEAVE: i32 = -1;
+pub(super) const EPOCH_JOIN: i32 = 0;
+pub(super) const EPOCH_LEAVE: i32 = -1;
 
 /// The time in which the member must get its partitions in a healthy cluster.
 const ASSIGNMENT_TIME_MAX: Duration = Duration::from_secs(25);

@@ -23,6 +23,7 @@
 //! - The start offset decreases only in a partition that can lose records, and a new session obeys
 //!   a reset.
 //! - A group that starts at `latest` skips no record that is sent after the partition's assignment.
+//! - A further group that subscribes right after it was set to `earliest` skips no record.
 //! - The member gets all partitions, although it keeps its epoch when a response is lost.
 //! - In the end the lag is 0, and each record was accepted, rejected or given up. Every fetch
 //!   without a response may have been an attempt, so half of the groups have a delivery limit that
@@ -44,6 +45,7 @@ mod dead_letters;
 mod feeder;
 mod group;
 mod jobs;
+mod newcomers;
 mod records;
 pub(super) mod run;
 mod session;

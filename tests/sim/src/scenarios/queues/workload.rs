@@ -102,6 +102,8 @@ impl Queues {
                 clients.spawn(Queue::Latency, Box::pin(worker.run()));
             }
         }
+        let newcomers = super::newcomers::run(Caller::draw(&self.shared, rng.fork()));
+        clients.spawn(Queue::Latency, Box::pin(newcomers));
         clients.join_all().await;
     }
 
