@@ -408,7 +408,7 @@ impl BrokerLifecycle {
         let turn = self
             .with_deadline(deadline, self.catching_up.acquire(1))
             .await?;
-        // Others depend on the call, so it has its own timeout instead of this task's deadline.
+        // Others depend on the call, so this task's deadline does not cancel it.
         if self.catch_up_ended.get().0 <= outdated {
             let number = self.catch_up_begun.get() + 1;
             self.catch_up_begun.set(number);

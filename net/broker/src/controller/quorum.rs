@@ -511,11 +511,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                     let voters = voters.collect::<Vec<_>>().join(", ");
                     tracing::debug!(voters, "this node leads the controller quorum");
                 }
-                Output::Read { id, is_confirmed } => {
-                    if let Some(waiter) = self.reads.borrow_mut().remove(&id) {
-                        let _cancelled = waiter.send(is_confirmed);
-                    }
-                }
+                Output::Read { id, is_confirmed } => self.finish_read(id, is_confirmed),
             }
         }
         let member = self.member.borrow();
@@ -558,6 +554,12 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
     fn sync_up_to(&self, write_id: WriteId) {
         self.unsynced.set(self.unsynced.get().max(Some(write_id)));
         self.has_work.set(true);
+    }
+
+    fn finish_read(&self, id: ReadId, is_confirmed: bool) {
+        if let Some(waiter) = self.reads.borrow_mut().remove(&id) {
+            let _cancelled = waiter.send(is_confirmed);
+        }
     }
 
     /// Completes the pending proposal if the committed entry is that proposal or has superseded it.

@@ -60,7 +60,7 @@ async fn find(
 ) -> Option<Start> {
     let (partition, epoch) = leader(&shard, id).ok()?;
     let mut proposal = Proposal::default();
-    proposal.begin(&shard, id, subscribed_at).await;
+    proposal.begin(&shard, &group, id, subscribed_at).await;
     let offset = proposal.choose(&shard, &group, id).await?;
     // A power failure must not take the log's end below the start (D9).
     partition.log().durable_to(offset).await.ok()?;
@@ -79,8 +79,6 @@ pub(super) struct Proposal {
     began: Option<TimestampMs>,
     /// The log's end, which is read first so that no record can arrive between that and a search.
     end: Option<Offset>,
-    /// The end for `read_committed`. Both are kept, because the config may have yet to arrive.
-    stable_end: Option<Offset>,
     chosen: Option<Offset>,
     /// Whether the latest attempt proposed no start.
     was_omitted: bool,
@@ -98,7 +96,7 @@ impl Proposal {
         id: TopicPartition,
     ) -> Result<Option<Offset>, Refusal> {
         let shard = &shares.shard;
-        self.begin(shard, id, runtime::expiry_time()).await;
+        self.begin(shard, group, id, runtime::expiry_time()).await;
         // The coordinator may run a release that does not know the call.
         if shard.image().level() < LEVEL_SHARE_GROUPS {
             return Err(Refusal::Unavailable);
@@ -123,13 +121,16 @@ impl Proposal {
     }
 
     /// Notes what depends on the time of the first attempt.
-    async fn begin(&mut self, shard: &Rc<Shard>, id: TopicPartition, now: TimestampMs) {
+    async fn begin(
+        &mut self,
+        shard: &Rc<Shard>,
+        group: &GroupId,
+        id: TopicPartition,
+        now: TimestampMs,
+    ) {
         self.began.get_or_insert(now);
         if self.end.is_none() {
-            self.end = offset(shard, id, PartitionOp::End(Isolation::ReadUncommitted)).await;
-        }
-        if self.stable_end.is_none() {
-            self.stable_end = offset(shard, id, PartitionOp::End(Isolation::ReadCommitted)).await;
+            self.end = offset(shard, id, PartitionOp::End(isolation(shard, group))).await;
         }
     }
 
@@ -140,17 +141,18 @@ impl Proposal {
         group: &GroupId,
         id: TopicPartition,
     ) -> Option<Offset> {
-        let isolation = isolation(shard, group);
-        let end = match isolation {
-            Isolation::ReadUncommitted => self.end,
-            Isolation::ReadCommitted => self.stable_end,
+        let (reset, isolation) = (reset(shard, group), isolation(shard, group));
+        if matches!(reset, OffsetReset::Earliest) {
+            return offset(shard, id, PartitionOp::Start).await;
+        }
+        // The end is lower if `read_committed` has arrived since the first attempt.
+        let current_end = offset(shard, id, PartitionOp::End(isolation)).await?;
+        let end = current_end.min(self.end?);
+        let OffsetReset::ByDuration(age) = reset else {
+            return Some(end);
         };
-        let age = match reset(shard, group) {
-            OffsetReset::Earliest => return offset(shard, id, PartitionOp::Start).await,
-            OffsetReset::Latest => return end,
-            OffsetReset::ByDuration(age) => i64::try_from(age.as_millis()).unwrap_or(i64::MAX),
-        };
-        let (end, time) = (end?, self.began?.0.saturating_sub(age).max(0));
+        let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+        let time = self.began?.0.saturating_sub(age_ms).max(0);
         let deadline = runtime::now().after(READ_TIME_MAX);
         let op = PartitionOp::AtTimestamp(TimestampMs(time), isolation, deadline);
         match look_up(shard, id, op).await? {
