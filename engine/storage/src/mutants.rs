@@ -45,6 +45,16 @@ types::mutants! {
         LazyWorkNotPaced,
         /// A quiet journal is never checkpointed.
         QuietJournalKept,
+        /// The records in a checkpointed journal file stay until its next use overwrites them.
+        QuietJournalNotErased,
+        /// A clean shutdown leaves the records in the journal.
+        ClosedJournalNotErased,
+        /// A journal file is erased before its checkpoint.
+        NeededJournalErased,
+        /// The records in a spool stay for as long as it is in use.
+        BusySpoolNotErased,
+        /// No chunk follows the last write before a pause, so damage in it looks like a torn write.
+        LastWriteNotProven,
         /// A chunk is offered although earlier releases would still replay its journal.
         OfferWithoutGuard,
         /// Shards wait for the write of another without a deadline.

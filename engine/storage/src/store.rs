@@ -16,7 +16,7 @@ use crate::error::{Error, Offline, ReadError};
 use crate::format::LogEnd;
 use crate::journal::{
     Journal, checkpoint_logs, close_journal, fail_journal, has_failed_before_checkpoint, head_size,
-    run_checkpoints, run_growth, run_rounds,
+    run_checkpoints, run_erasures, run_growth, run_rounds, watch_pauses,
 };
 use crate::log::{Log, limit_aborted, load};
 use crate::log_id::LogId;
@@ -52,7 +52,8 @@ struct Inner {
     journal: Option<Rc<Journal>>,
     logs: RefCell<BTreeMap<Incarnation, Rc<Log>>>,
     rounds: RefCell<Option<Task<Result<(), Offline>>>>,
-    spool: RefCell<Option<Task<()>>>,
+    /// The tasks that end by themselves when the store closes, because their writes must not be cancelled.
+    writers: RefCell<Vec<Task<()>>>,
     tasks: RefCell<Vec<Task<()>>>,
 }
 
@@ -123,7 +124,7 @@ impl ShardStore {
     ) -> Self {
         Self(Rc::new(Inner {
             rounds: RefCell::new(None),
-            spool: RefCell::new(None),
+            writers: RefCell::new(Vec::new()),
             tasks: RefCell::new(Vec::new()),
             logs: RefCell::new(logs),
             shared,
@@ -229,7 +230,7 @@ impl ShardStore {
             shared,
             journal,
             rounds,
-            spool,
+            writers,
             tasks,
             logs,
         } = &*self.0;
@@ -241,9 +242,8 @@ impl ShardStore {
         if let Some(running) = running {
             running.await?;
         }
-        let writer = spool.borrow_mut().take();
-        if let Some(writer) = writer {
-            journal.notify_changed();
+        journal.notify_changed();
+        for writer in writers.take() {
             writer.await;
         }
         let cores = shared.logs.all();
@@ -352,11 +352,10 @@ impl ShardStore {
             let Err(why) = checkpoints.await;
             tracing::debug!(%why, "checkpoints stopped");
         }));
-        let (spooling, ring) = (Rc::clone(shared), Rc::clone(journal));
-        *self.0.spool.borrow_mut() = Some(runtime::spawn(Queue::Latency, async move {
-            if let Err(error) = run_spool(&spooling, &ring).await {
-                spooling.fail("spool write", &error);
-            }
+        self.0.writers.replace(start_writers(shared, journal));
+        let (pausing, ring) = (Rc::clone(shared), Rc::clone(journal));
+        tasks.push(runtime::spawn(Queue::Latency, async move {
+            watch_pauses(&pausing, &ring).await;
         }));
         for haste in [Haste::Now, Haste::Lazy].repeat(WRITE_OUT_TASKS) {
             let write_outs = run_write_outs(Rc::clone(shared), haste);
@@ -394,6 +393,22 @@ impl ShardStore {
             run_reserve(Rc::clone(shared)),
         ));
     }
+}
+
+fn start_writers(shared: &Rc<Shared>, journal: &Rc<Journal>) -> Vec<Task<()>> {
+    let (spooling, ring) = (Rc::clone(shared), Rc::clone(journal));
+    let spool = runtime::spawn(Queue::Latency, async move {
+        if let Err(error) = run_spool(&spooling, &ring).await {
+            spooling.fail("spool write", &error);
+        }
+    });
+    let (erasing, ring) = (Rc::clone(shared), Rc::clone(journal));
+    let erasures = runtime::spawn(Queue::Background, async move {
+        if let Err(error) = run_erasures(&erasing, &ring).await {
+            erasing.fail("erasing the journal", &error);
+        }
+    });
+    vec![spool, erasures]
 }
 
 fn add_logs(shared: &Rc<Shared>, logs: Vec<OpenLog>) -> BTreeMap<Incarnation, Rc<Log>> {

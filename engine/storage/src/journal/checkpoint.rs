@@ -32,10 +32,6 @@ pub(crate) async fn run_checkpoints(
     journal: Rc<Journal>,
 ) -> Result<Infallible, Offline> {
     let mut kept = Vec::new();
-    let request = |upkeep| {
-        journal.request(upkeep);
-        shared.queues.pending.wake();
-    };
     let mut requested_at = None;
     loop {
         let changed = journal.changed.changed();
@@ -53,7 +49,8 @@ pub(crate) async fn run_checkpoints(
             match old_at.map(|it| it.max(retry_at.unwrap_or(it))) {
                 Some(due) if due <= began => {
                     requested_at = Some(began);
-                    request(Upkeep::NextFile);
+                    journal.request(Upkeep::NextFile);
+                    shared.queues.pending.wake();
                 }
                 Some(due) => drop(runtime::race(changed, runtime::sleep_until(due)).await),
                 None => drop(changed.await),
@@ -74,9 +71,6 @@ pub(crate) async fn run_checkpoints(
         }
         journal.retire_oldest(ordinal);
         shared.set_ring_patience(journal.patience());
-        if is_old {
-            request(Upkeep::FreeRetired);
-        }
         let us = runtime::now().since(began).as_micros();
         shared.count(|counters| {
             counters.checkpoints += 1;

@@ -72,6 +72,16 @@ impl ChunkHeader {
         head.copy_from_slice(raw.as_bytes());
     }
 
+    /// Returns whether an invalid header still has the secret, or else the magic and sequence number,
+    /// of the chunk `expected`. It is then no leftover of other data.
+    pub(crate) fn resembles(expected: Sequence, bytes: &[u8]) -> bool {
+        RawChunk::read_from_prefix(bytes).is_ok_and(|(raw, _)| {
+            let has_number = raw.generation.get() == expected.run.generation
+                && raw.counter.get() == expected.counter;
+            Some(Secret(raw.secret)) == expected.run.secret || (raw.magic == MAGIC && has_number)
+        })
+    }
+
     /// Reads a header. Returns `None` unless the bytes are a valid header of this run.
     pub(crate) fn read(run: Run, bytes: &[u8]) -> Option<Self> {
         if !bytes.starts_with(&MAGIC) {

@@ -17,7 +17,6 @@ use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
 use crate::config::{StoreOptions, largest_next};
 use crate::disk::{fs, journal_name};
-use crate::format::Sequence;
 use crate::scheduling::{Pass, Patience};
 use crate::shared::Shared;
 use crate::sizing::{
@@ -25,7 +24,7 @@ use crate::sizing::{
 };
 
 /// The size of one write, in bytes.
-const PIECE_SIZE: u64 = 1024 * 1024;
+pub(super) const PIECE_SIZE: u64 = 1024 * 1024;
 
 /// A ring with very large heads may have this many files even if that exceeds its size limit.
 pub(crate) const FILES_MIN: u64 = 4;
@@ -160,15 +159,7 @@ pub(crate) async fn make_file(
     let open = Box::pin(File::open(path, OpenMode::Create));
     let file = writes.on_journal_file(open).await?;
     writes.on_journal_file(file.allocate(0, size)).await?;
-    let unused = Head {
-        sequence: Sequence {
-            run: shared.layout.run(),
-            counter: 0,
-        },
-        live_from: 0,
-        ends: Vec::new(),
-        synced: Vec::new(),
-    };
+    let unused = Head::unused(shared.layout.run());
     let mut position = 0;
     while position < size {
         let length = shared.lazy_piece_size(PIECE_SIZE).min(size - position);
@@ -197,16 +188,11 @@ pub(crate) async fn make_file(
         .expect("a journal file is in its shard's directory");
     let synced = Box::pin(runtime::sync_dir(directory));
     writes.on_journal_file(synced).await?;
-    Ok(JournalFile {
-        index,
-        file,
-        path: path.to_owned(),
-        size,
-    })
+    Ok(JournalFile::new(index, file, path.to_owned(), size))
 }
 
 /// Writes zeros, which may begin with a head.
-async fn fill(
+pub(super) async fn fill(
     shared: &Shared,
     file: &File,
     range: Range<u64>,

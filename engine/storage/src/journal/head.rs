@@ -159,6 +159,16 @@ impl RawHead {
 }
 
 impl Head {
+    /// Returns the head of a file that has only zeros after it.
+    pub(super) fn unused(run: Run) -> Self {
+        Self {
+            sequence: Sequence { run, counter: 0 },
+            live_from: 0,
+            ends: Vec::new(),
+            synced: Vec::new(),
+        }
+    }
+
     /// Writes the head at the start of `bytes`, which must be zeroed.
     ///
     /// Panics if `bytes` is shorter than [`head_size`], or if the run has no secret.

@@ -25,6 +25,9 @@
 //!    that are no longer repeated with the proof that their owners' writes were not torn.
 //! 8. Once a head is synced, the previous file gets its counter (`seal`). No chunk after that head is
 //!    durable earlier, so recovery notices the loss of a newest file that has durable chunks.
+//! 9. Records are overwritten with zeros once they are old, if their file is free or they are beyond its
+//!    last chunk (`erase`). Only a file without records has the head of an unused one.
+//! 10. After a pause, a chunk without records follows the last one, and proves its sync (`pause`).
 
 mod align;
 mod checkpoint;
@@ -33,12 +36,15 @@ mod close;
 mod copies;
 mod draft;
 mod encode;
+mod erase;
 mod grow;
 mod guard;
 mod head;
 mod kept;
 mod offered;
+mod pause;
 mod read;
+mod remains;
 mod ring;
 mod round;
 mod seal;
@@ -52,13 +58,16 @@ pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
 pub(crate) use close::close_journal;
 pub(crate) use copies::{ChunkCopy, read_copies};
 pub(crate) use encode::{chunk_size_max, small_file_room};
+pub(crate) use erase::{is_erased, run_erasures};
 pub(crate) use grow::{FILES_MIN, make_file, run_growth};
 pub(crate) use guard::{OFFER_GUARD_NAME, remove_guard};
 pub(crate) use head::{HEADERS_SIZE, Head, head_size, refused_head};
 pub(crate) use kept::{GUARD_NAME, kept_index};
+pub(crate) use pause::watch_pauses;
 pub(crate) use read::{
     announced_head_size, chunk_alignment, first_chunk, next_positions, read_chunk_header,
     read_frames, read_head,
 };
+pub(crate) use remains::Remains;
 pub(crate) use ring::{Journal, JournalFile};
 pub(crate) use round::run_rounds;

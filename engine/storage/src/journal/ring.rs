@@ -1,6 +1,6 @@
 //! The ring of journal files, and the order in which they are used.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::RangeInclusive;
@@ -14,6 +14,7 @@ use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
 use super::chunk::{CHUNK_ALIGNMENT, ChunkHeader};
 use super::head::{Head, head_size};
+use super::remains::Remains;
 use crate::format::{LogEnd, Run, Sequence};
 use crate::mutants::{self, Mutant};
 use crate::scheduling::Patience;
@@ -23,16 +24,17 @@ use crate::state::LogCore;
 /// The number of logs that are listed for a head between two chances to yield.
 const ROWS_PER_STEP: usize = 512;
 
-/// A file is checkpointed once its first frame is this old, because the scrubber does not read the journal.
+/// A file is checkpointed once its first frame is this old, because the scrubber does not read the journal,
+/// and deleted records must leave it.
 const AGE_MAX: Duration = Duration::from_mins(1);
 
-/// A write that a checkpoint needs, and that a quiet journal would not make by itself.
+/// A write that a quiet journal needs, and would not make by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Upkeep {
     /// A head in another file, because the current one cannot be checkpointed.
     NextFile,
-    /// A chunk that tells a replay to skip the checkpointed files.
-    FreeRetired,
+    /// A chunk that proves the sync of the last one, and tells a replay to skip the checkpointed files.
+    Chunk,
 }
 
 #[derive(Debug)]
@@ -43,6 +45,26 @@ pub(crate) struct JournalFile {
     pub(crate) path: PathBuf,
     /// The size in bytes. Every block has been written at least once.
     pub(crate) size: u64,
+    pub(crate) remains: RefCell<Remains>,
+    /// Whether a seal or an erasure is writing to the file.
+    pub(super) is_busy: Watch<bool>,
+}
+
+impl JournalFile {
+    pub(crate) fn new(index: u64, file: File, path: PathBuf, size: u64) -> Self {
+        Self {
+            index,
+            file,
+            path,
+            size,
+            remains: RefCell::default(),
+            is_busy: Watch::new(false),
+        }
+    }
+
+    pub(super) async fn until_idle(&self) {
+        self.is_busy.wait_until(|is_busy| !is_busy).await;
+    }
 }
 
 /// A file whose frames may be needed for a replay.
@@ -55,7 +77,7 @@ pub(crate) struct LiveFile {
     pub(crate) first_counter: u64,
     /// The logs that have frames in the file, without duplicates.
     pub(crate) logs: Vec<Rc<LogCore>>,
-    /// The time from which the file is due for a checkpoint, if it has frames.
+    /// The time from which the file is due for a checkpoint, if it has records of any use.
     old_at: Option<Monotonic>,
 }
 
@@ -138,6 +160,12 @@ impl State {
         }
     }
 
+    fn end_use(&self) {
+        if let Some(current) = self.live.back() {
+            current.file.remains.borrow_mut().end_use(self.position);
+        }
+    }
+
     /// Returns the oldest counter that a replay needs.
     fn live_from(&self) -> u64 {
         let oldest = self.live.front();
@@ -195,6 +223,10 @@ pub(crate) struct Journal {
     state: RefCell<State>,
     /// Changes when a file becomes free or live, or when the ring should grow.
     pub(crate) changed: Watch<u64>,
+    /// Whether the last chunk has records, or a file has been retired since.
+    pub(super) needs_chunk: Watch<bool>,
+    /// The end of the last write with records.
+    pub(super) written_at: Cell<Monotonic>,
 }
 
 impl Journal {
@@ -232,6 +264,8 @@ impl Journal {
         Self {
             state: RefCell::new(state),
             changed: Watch::new(0),
+            needs_chunk: Watch::new(false),
+            written_at: Cell::new(Monotonic::ZERO),
         }
     }
 
@@ -303,19 +337,45 @@ impl Journal {
 
     /// Records that a log has frames in the current file.
     pub(crate) fn record_log(&self, core: &Rc<LogCore>) {
-        let is_first = {
-            let mut state = self.state.borrow_mut();
-            let live = state.live.back_mut().expect("a ring has a current file");
-            live.logs.push(Rc::clone(core));
-            let is_first = live.old_at.is_none() && !mutants::is_on(Mutant::QuietJournalKept);
-            if is_first {
-                live.old_at = Some(runtime::coarse_now().after(AGE_MAX));
-            }
-            is_first
-        };
-        if is_first {
+        let mut state = self.state.borrow_mut();
+        let live = state.live.back_mut().expect("a ring has a current file");
+        live.logs.push(Rc::clone(core));
+    }
+
+    /// Records that frames or copies have been written to the current file.
+    pub(super) fn record_write(&self, now: Monotonic) {
+        self.written_at.set(now);
+        if !self.needs_chunk.get() {
+            self.needs_chunk.set(true);
+        }
+        let mut state = self.state.borrow_mut();
+        let live = state.live.back_mut().expect("a ring has a current file");
+        if live.file.remains.borrow_mut().add_records(now) {
+            live.old_at = live.old_at.or_else(|| old_after(now));
+            drop(state);
             self.notify_changed();
         }
+    }
+
+    /// Returns the files that may be overwritten.
+    pub(super) fn free_files(&self) -> Vec<Rc<JournalFile>> {
+        let state = self.state.borrow();
+        [&state.free[..], &state.undersized].concat()
+    }
+
+    /// Returns the files that a replay may need, except for the current one.
+    pub(super) fn full_files(&self) -> Vec<Rc<JournalFile>> {
+        let state = self.state.borrow();
+        let before = state.live.iter().rev().skip(1).map(|live| &live.file);
+        let retired = state.retired.iter().map(|(file, _)| file);
+        before.chain(retired).map(Rc::clone).collect()
+    }
+
+    /// Ends the use of the current file, after which nothing may be allocated. Returns it and its end.
+    pub(super) fn end_use(&self) -> (Rc<JournalFile>, u64) {
+        let state = self.state.borrow();
+        state.end_use();
+        (self.current().0, state.position)
     }
 
     /// Returns the time from which a file is due for a checkpoint because of its age.
@@ -325,7 +385,11 @@ impl Journal {
 
     /// Asks the rounds for a write. The caller must wake them.
     pub(super) fn request(&self, upkeep: Upkeep) {
-        self.state.borrow_mut().upkeep = Some(upkeep);
+        let mut state = self.state.borrow_mut();
+        // A head does all that a chunk would.
+        if state.upkeep != Some(Upkeep::NextFile) {
+            state.upkeep = Some(upkeep);
+        }
     }
 
     /// Returns whether the next synced chunk frees a file of the needed size.
@@ -404,12 +468,15 @@ impl Journal {
         head.write(&mut buffer);
         let header = buffer.split_at(ByteCount(BLOCK_SIZE).as_usize()).0.to_vec();
         let should_abort = || shared.is_closing();
+        file.until_idle().await;
         let space = &shared.space;
         space
             .write(should_abort, &file.file, buffer, 0, Synced::Yes)
             .await?;
         {
             let state = &mut *self.state.borrow_mut();
+            state.end_use();
+            let has_older = file.remains.borrow().has_older();
             state.header = header;
             state.upkeep = None;
             state.position = head_size;
@@ -420,7 +487,7 @@ impl Journal {
                 ordinal,
                 first_counter: head.sequence.counter,
                 logs: Vec::new(),
-                old_at: None,
+                old_at: old_after(runtime::coarse_now()).filter(|_| has_older),
             });
         }
         self.notify_changed();
@@ -440,6 +507,8 @@ impl Journal {
         }
         let file = state.free.remove(0);
         assert!(file.size >= state.needed_file_size);
+        file.remains.borrow_mut().begin_use();
+        self.needs_chunk.set(false);
         state.sequence = state.sequence.next();
         let ordinal = state.next_ordinal;
         state.next_ordinal += 1;
@@ -562,6 +631,7 @@ impl Journal {
             assert_eq!(oldest.ordinal, ordinal);
             state.retired.push((oldest.file, state.sequence.counter));
         }
+        self.needs_chunk.set(true);
         self.notify_changed();
     }
 
@@ -598,7 +668,16 @@ impl Journal {
             state.size += file.size;
             state.retired.push((file, state.sequence.counter));
         }
+        self.needs_chunk.set(true);
         self.notify_changed();
+    }
+
+    /// Retires every file but the current one. All data must be in synced segments.
+    pub(super) fn retire_full(&self) {
+        let state = &mut *self.state.borrow_mut();
+        let counter = state.sequence.counter;
+        let full = state.live.drain(..state.live.len().saturating_sub(1));
+        state.retired.extend(full.map(|live| (live.file, counter)));
     }
 
     /// Retires every file, so that the next head starts an empty journal.
@@ -607,6 +686,7 @@ impl Journal {
     pub(crate) fn retire_all(&self) {
         let state = &mut *self.state.borrow_mut();
         let counter = state.sequence.counter;
+        state.end_use();
         let live = std::mem::take(&mut state.live);
         let retired = live.into_iter().map(|live| (live.file, counter));
         state.retired.extend(retired);
@@ -617,6 +697,10 @@ impl Journal {
         let state = self.state.borrow();
         state.live.back().map_or(0, |live| live.logs.len())
     }
+}
+
+fn old_after(now: Monotonic) -> Option<Monotonic> {
+    (!mutants::is_on(Mutant::QuietJournalKept)).then(|| now.after(AGE_MAX))
 }
 
 #[cfg(test)]
@@ -630,12 +714,8 @@ mod tests {
         runtime::testing::on_sim("ring", |dir| async move {
             let open = async |index: u64, blocks: u64| {
                 let path = dir.join(index.to_string());
-                JournalFile {
-                    index,
-                    file: File::open(&path, OpenMode::Create).await.unwrap(),
-                    path,
-                    size: blocks * BLOCK_SIZE,
-                }
+                let file = File::open(&path, OpenMode::Create).await.unwrap();
+                JournalFile::new(index, file, path, blocks * BLOCK_SIZE)
             };
             let run = crate::disk::Layout::new(dir.clone(), 1).run();
             let journal = Journal::new(run, Some(open(0, 2).await), Vec::new(), 2);

@@ -20,6 +20,7 @@ use super::grow::want_size;
 use super::guard::Guard;
 use super::head::head_size;
 use super::offered::{self, Offered};
+use super::pause::is_chunk_due;
 use super::ring::{ChunkPosition, Journal, Upkeep};
 use super::seal::Seal;
 use crate::disk::{Demand, Load, OFFER_SIZE_MAX, Offer, Step, Turn, Urgency, fs};
@@ -357,6 +358,7 @@ impl Rounds {
         self.write(built).await?;
         self.wait_for_seal().await?;
         let ended = runtime::now();
+        self.journal.record_write(ended);
         let (awake, asleep) = self.take_activity(ended);
         let round = Round {
             due: turn.due,
@@ -495,17 +497,25 @@ impl Rounds {
         self.shared.set_ring_patience(self.journal.patience());
     }
 
-    /// Does what a checkpoint needs from a quiet journal, if that is possible without a wait.
+    /// Makes the write that a quiet journal needs, if that is possible without a wait.
     async fn keep_up(&mut self, upkeep: Upkeep) -> Result<(), Offline> {
         if self.shared.space.is_full() || self.shared.is_closing() {
             return Ok(());
         }
         self.finish_seal().await;
         self.shared.check_online()?;
-        if upkeep == Upkeep::FreeRetired || !self.journal.has_free() {
+        if upkeep == Upkeep::Chunk {
+            if !self.shared.queues.pending.is_empty() || !is_chunk_due(&self.journal) {
+                return Ok(());
+            }
+            if self.room() > 0 {
+                return self.write_blank().await;
+            }
+        }
+        if !self.journal.has_free() {
             self.free_retired().await?;
         }
-        if upkeep == Upkeep::NextFile && self.journal.has_free() {
+        if self.journal.has_free() {
             let held = held_copies(&self.shared);
             let chunk_size = self.room_needed(copies::room_for(&held), false);
             self.begin_file(chunk_size, &held).await?;
@@ -516,9 +526,7 @@ impl Rounds {
     /// Writes a chunk without records, and returns `true`, if that frees a checkpointed file.
     async fn free_retired(&mut self) -> Result<bool, Offline> {
         if self.room() > 0 && self.journal.has_usable_retired() {
-            // A replay would take a cut after a chunk without frames for the end of a full file.
-            let chunk = Chunk::of(copies::blank_frame());
-            return self.commit(chunk, &Turn::default()).await.map(|()| true);
+            return self.write_blank().await.map(|()| true);
         }
         let Some(slot) = self.journal.allocate_last_block() else {
             return Ok(false);
@@ -526,6 +534,24 @@ impl Rounds {
         self.write(empty_chunk(&slot)).await?;
         self.journal.mark_synced(slot.sequence.counter);
         Ok(true)
+    }
+
+    /// Writes a chunk without records. It is no round, because no append waits for it.
+    async fn write_blank(&mut self) -> Result<(), Offline> {
+        assert!(self.offered.is_empty());
+        let (shared, journal) = (&self.shared, &self.journal);
+        // A replay would take a cut after a chunk without frames for the end of a full file.
+        let frames = vec![copies::blank_frame()];
+        let built = encode::build(shared, journal, frames, ChunkPosition::NextBlock, &[]);
+        journal.needs_chunk.set(false);
+        (shared.layout.budget()).add_synced_write(runtime::now(), built.buffer.size().0);
+        self.write(built).await?;
+        self.wait_for_seal().await?;
+        let (_, counter) = journal.current();
+        (shared.layout).exchange(|it| it.record_written(shared.shard, counter));
+        journal.mark_synced(counter);
+        shared.set_ring_patience(journal.patience());
+        Ok(())
     }
 
     /// Switches to a file with room for `chunk_size` bytes. Returns `false` if none is free.

@@ -53,6 +53,7 @@ impl Seal {
         let header = sealed_header(header, shared.shard, next);
         let state = Rc::clone(&self.state);
         state.set(State::Writing);
+        previous.is_busy.set(true);
         self.writes = Some(runtime::spawn(Queue::Latency, async move {
             // One header follows the other, so that a crash can tear only one.
             for position in [0, BLOCK_SIZE] {
@@ -73,6 +74,7 @@ impl Seal {
                     }
                 }
             }
+            previous.is_busy.set(false);
         }));
     }
 

@@ -51,7 +51,7 @@ pub(crate) struct Chain {
     /// The newest file, and the position after its last valid chunk.
     path: PathBuf,
     pub(crate) end: u64,
-    /// The counter of the chunk after that position, if it has a valid header but invalid frames.
+    /// The counter of the chunk after that position, if a part of it is there.
     torn: Option<u64>,
 }
 
@@ -61,7 +61,7 @@ impl Chain {
         self.head.synced.get(usize::from(shard.0)) == Some(&self.last.next().counter)
     }
 
-    /// Logs a last chunk with invalid frames. Even if a copy has replaced it, its write may have had
+    /// Logs a last chunk that is invalid. Even if a copy has replaced it, its write may have had
     /// later chunks without one.
     pub(super) fn warn_if_torn(&self) {
         if let Some(chunk) = self.torn {
@@ -93,6 +93,8 @@ struct FileChunks {
     is_truncated: bool,
     /// The counter of the next chunk, if only its header is valid.
     torn: Option<u64>,
+    /// Whether an invalid header is where the next chunk would be.
+    has_bad_header: bool,
 }
 
 /// The files of one run's journal.
@@ -159,7 +161,7 @@ pub(crate) async fn read_newest(
         last: newest.last,
         path: newest_file.path,
         end: newest.end,
-        torn: newest.torn,
+        torn: (newest.torn).or_else(|| newest.has_bad_header.then_some(missing.counter)),
     }))
 }
 
@@ -347,8 +349,9 @@ async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> 
         may_continue: false,
         is_truncated: is_in_last_block(first_chunk(head)),
         torn: None,
+        has_bad_header: false,
     };
-    while let Some((position, header)) = next_chunk(&chunks, &mut window).await? {
+    while let Some((position, header)) = next_chunk(&mut chunks, &mut window).await? {
         let end = position + u64::from(header.length);
         chunks.is_truncated |= header.frame_count > 0 && is_in_last_block(end);
         let Some(chunk) = window.at(position, header.length.into()).await? else {
@@ -378,17 +381,21 @@ async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> 
 ///
 /// A chunk with any other sequence number is left over from the file's previous use (rule 1).
 async fn next_chunk(
-    chunks: &FileChunks,
+    chunks: &mut FileChunks,
     window: &mut Window<'_>,
 ) -> io::Result<Option<(u64, ChunkHeader)>> {
     for position in next_positions(chunks.end) {
         let Some(bytes) = window.at(position, CHUNK_HEADER_SIZE as u64).await? else {
             continue;
         };
-        let header = read_chunk_header(chunks.last.run, bytes).filter(|header| {
+        let header = read_chunk_header(chunks.last.run, bytes);
+        chunks.has_bad_header |=
+            header.is_none() && ChunkHeader::resembles(chunks.last.next(), bytes);
+        let header = header.filter(|header| {
             header.sequence == chunks.last.next() || mutants::is_on(Mutant::StaleFrameAccepted)
         });
         if let Some(header) = header {
+            chunks.has_bad_header = false;
             return Ok(Some((position, header)));
         }
     }
@@ -597,12 +604,7 @@ mod tests {
             bytes.len()
         });
         file.write_at(buffer, 0).await.unwrap();
-        let found = JournalFile {
-            index: 0,
-            path: path.into(),
-            file,
-            size: ByteCount::of(bytes).0,
-        };
+        let found = JournalFile::new(0, file, path.into(), ByteCount::of(bytes).0);
         read_newest(ShardId(0), vec![found], run, last).await
     }
 
@@ -635,6 +637,20 @@ mod tests {
                 bytes[12_288 + CHUNK_HEADER_SIZE + 8] ^= mask;
                 let chain = read(&path, run, Shutdown::Unclean, &bytes).await;
                 assert_eq!(chain.unwrap().unwrap().torn, torn);
+            }
+        });
+    }
+
+    #[test]
+    fn a_last_chunk_with_any_damaged_byte_in_its_header_is_noticed() {
+        runtime::testing::on_sim("header", |dir| async move {
+            let path = dir.join("journal-0");
+            let run = Run::begin(1);
+            for at in 0..CHUNK_HEADER_SIZE {
+                let mut bytes = file(run, &[8_192, 12_288]);
+                bytes[12_288 + at] ^= 1;
+                let chain = read(&path, run, Shutdown::Unclean, &bytes).await;
+                assert_eq!(chain.unwrap().unwrap().torn, Some(3), "byte {at}");
             }
         });
     }

@@ -65,10 +65,5 @@ pub(super) async fn open(index: u64, path: PathBuf) -> Result<JournalFile, Error
         Ok((file, size))
     };
     let (file, size) = opened.await.map_err(Error::io("opening", &path))?;
-    Ok(JournalFile {
-        index,
-        file,
-        path,
-        size,
-    })
+    Ok(JournalFile::new(index, file, path, size))
 }

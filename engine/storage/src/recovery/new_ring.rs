@@ -12,13 +12,15 @@ use types::BLOCK_SIZE;
 use types::limits::SHARDS_MAX;
 use types::size::{block_ceil, block_floor};
 
+use super::chain::head_of;
 use super::files::find_files;
 use super::kept;
 use super::reclaim::{release_reserves, with_reserves};
 use crate::disk::{fs, journal_name};
 use crate::error::Error;
 use crate::journal::{
-    FILES_MIN, Journal, JournalFile, chunk_size_max, head_size, make_file, small_file_room,
+    FILES_MIN, HEADERS_SIZE, Journal, JournalFile, Remains, chunk_size_max, head_size, is_erased,
+    make_file, small_file_room,
 };
 use crate::shared::Shared;
 use crate::sizing::{first_file_size, idle_ring_size};
@@ -54,6 +56,7 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
     let mut room = chunk_size_max(shared.options.journal_file_size);
     let next_unused = next_index(&found);
     Box::pin(shrink(shared, &mut found, overhead + room, is_space_short)).await?;
+    runtime::join_all(found.iter().map(find_remains).collect()).await;
     let next_index = |found: &[JournalFile]| next_index(found).max(next_unused);
     if !is_space_short && !found.iter().any(|it| fits(it, room)) {
         let size = first_file_size(&shared.options).max(overhead + room);
@@ -88,6 +91,17 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
     }
     journal.want(idle_ring_size(&shared.options));
     Ok(journal)
+}
+
+/// Marks a file of an earlier run for erasure, unless it is known to have no record.
+async fn find_remains(file: &JournalFile) {
+    let is_known = match Box::pin(head_of(file)).await {
+        Ok(Ok(head)) => is_erased(file, &head).await,
+        _ => file.size < HEADERS_SIZE,
+    };
+    if !is_known {
+        (file.remains).replace(Remains::unknown(file.size, runtime::now()));
+    }
 }
 
 /// Deletes the largest files of a ring that has grown under a higher limit. A usable file has `needed` bytes.

@@ -2,6 +2,9 @@
 //!
 //! Linux writes every dirty page to the disk twice a minute, however often it was overwritten. So the lowest
 //! free space is always used first, and a spool touches little more than it holds.
+//!
+//! Old records would stay wherever the later ones do not reach. So the areas with records are retired from
+//! time to time, and are used again only after they have been erased.
 
 use std::ops::Range;
 
@@ -10,10 +13,22 @@ use types::{BLOCK_SIZE, ByteCount};
 /// Space is reused in areas of this size. They follow the file's header, which has one block.
 const AREA_SIZE: u64 = 64 * 1024;
 
+/// The most areas that are erased at once, because appends wait meanwhile.
+const ERASED_MAX: usize = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Content {
+    Zeros,
+    Records,
+    Retired,
+}
+
 #[derive(Debug)]
 pub(crate) struct Areas {
     /// The number of records that need each area.
     users: Vec<u32>,
+    contents: Vec<Content>,
+    retired_count: usize,
     count_max: usize,
     /// The end of the last write, if the next one may follow it.
     position: Option<u64>,
@@ -29,6 +44,8 @@ impl Areas {
     pub(crate) fn new(size_max: u64) -> Self {
         Self {
             users: Vec::new(),
+            contents: Vec::new(),
+            retired_count: 0,
             count_max: ByteCount(size_max / AREA_SIZE).as_usize(),
             position: None,
         }
@@ -43,14 +60,61 @@ impl Areas {
         let fits_area = |&at: &u64| areas_of(&(at - 1..at + size)).len() == 1;
         following.filter(fits_area).or_else(|| {
             let count = ByteCount(size.div_ceil(AREA_SIZE)).as_usize();
-            let first = (0..=self.users.len()).find(|&it| self.are_free(it..it + count));
+            let first = (0..=self.users.len().max(self.contents.len()))
+                .find(|&it| self.are_free(it..it + count));
             let lowest = first.map(|it| BLOCK_SIZE + ByteCount::from(it).0 * AREA_SIZE);
             following.into_iter().chain(lowest).min()
         })
     }
 
     fn are_free(&self, mut areas: Range<usize>) -> bool {
-        areas.end <= self.count_max && areas.all(|it| self.users.get(it).is_none_or(|&it| it == 0))
+        let is_free = |it| !self.is_needed(it) && self.contents.get(it) != Some(&Content::Retired);
+        areas.end <= self.count_max && areas.all(is_free)
+    }
+
+    fn is_needed(&self, area: usize) -> bool {
+        self.users.get(area).is_some_and(|&it| it > 0)
+    }
+
+    /// Notes that records are about to be written to a range from [`Self::find`].
+    pub(crate) fn fill(&mut self, range: &Range<u64>) {
+        let areas = areas_of(range);
+        (self.contents).resize(self.contents.len().max(areas.end), Content::Zeros);
+        let filled = self.contents.iter_mut().take(areas.end).skip(areas.start);
+        filled.for_each(|it| *it = Content::Records);
+    }
+
+    /// Stops the use of all areas with records.
+    pub(crate) fn retire(&mut self) {
+        self.position = None;
+        for content in &mut self.contents {
+            if *content == Content::Records {
+                *content = Content::Retired;
+                self.retired_count += 1;
+            }
+        }
+    }
+
+    /// Returns retired space that no record needs. The caller must erase it before its next write.
+    pub(crate) fn take_retired(&mut self) -> Option<Range<u64>> {
+        if self.retired_count == 0 {
+            return None;
+        }
+        let is_ready =
+            |&it: &usize| self.contents.get(it) == Some(&Content::Retired) && !self.is_needed(it);
+        let first = (0..self.contents.len()).find(is_ready)?;
+        let count = (first..first + ERASED_MAX).take_while(is_ready).count();
+        let taken = self.contents.iter_mut().skip(first).take(count);
+        taken.for_each(|it| *it = Content::Zeros);
+        self.retired_count -= count;
+        let start = |area: usize| BLOCK_SIZE + ByteCount::from(area).0 * AREA_SIZE;
+        Some(start(first)..start(first + count))
+    }
+
+    /// Notes that the file has been emptied.
+    pub(crate) fn clear(&mut self) {
+        self.contents.clear();
+        self.retired_count = 0;
     }
 
     pub(crate) fn set_position(&mut self, position: Option<u64>) {

@@ -47,7 +47,7 @@ pub(crate) struct Spool {
     pub(super) window_due: Cell<Option<Monotonic>>,
     /// The bytes in the store's window, including those that are being written.
     pub(super) windowed: Cell<u64>,
-    pub(super) areas: RefCell<Areas>,
+    pub(crate) areas: RefCell<Areas>,
     pub(super) paused_until: Cell<Monotonic>,
     /// Whether this run has tried to create the file.
     pub(crate) has_file: Cell<bool>,

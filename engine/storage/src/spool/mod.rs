@@ -15,6 +15,7 @@
 //! 3. A batch is not spooled while the journal lacks something that must precede it (`LogState::may_spool`).
 //! 4. A replay takes a batch only if it directly continues its log, with the same number of truncations
 //!    (`record`). Within a run, only one batch can do that, so old records do no harm.
+//! 5. Durable records are erased within about a minute, because they may have been deleted (`writer`).
 
 mod record;
 mod writer;

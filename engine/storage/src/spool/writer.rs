@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
-use runtime::{File, Gather, OpenMode, Synced};
+use runtime::{AlignedBuffer, File, Gather, OpenMode, Synced};
 use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount, Monotonic, Offset};
 
@@ -22,6 +23,9 @@ const WRITE_SIZE_MAX: u64 = 1024 * 1024;
 /// An unused spool is emptied after this time, which is before Linux would write its pages to the disk.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
+/// A spool that stays in use erases its records after this time.
+const AGE_MAX: Duration = Duration::from_mins(1);
+
 /// The pause after the disk had no space for the spool. Batches wait for their sync meanwhile.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -36,6 +40,8 @@ struct Writer<'a> {
     block: Vec<u8>,
     /// The time at which the file is emptied, unless it is used again.
     idle_at: Option<Monotonic>,
+    /// The time at which the areas with records are retired. `idle_at` wakes the writer for that.
+    old_at: Option<Monotonic>,
 }
 
 /// Serves the spool until the store closes. Fails if a write or sync does.
@@ -55,6 +61,7 @@ pub(crate) async fn run_spool(shared: &Shared, journal: &Journal) -> io::Result<
         end: 0,
         block: Vec::new(),
         idle_at: None,
+        old_at: None,
     };
     while shared.check_online().is_ok() {
         let now = runtime::now();
@@ -65,6 +72,14 @@ pub(crate) async fn run_spool(shared: &Shared, journal: &Journal) -> io::Result<
             shared.writes.spooling(file.sync_data()).await?;
             continue;
         }
+        if writer.old_at.take_if(|it| *it <= now).is_some() {
+            spool.areas.borrow_mut().retire();
+        }
+        let retired = spool.areas.borrow_mut().take_retired();
+        let has_erased = retired.is_some();
+        if let Some(range) = retired {
+            Box::pin(writer.erase(range)).await?;
+        }
         if shared.is_closing() {
             // The rounds have all batches. A log that fails meanwhile is still in the list.
             if spool.next_due().is_none() {
@@ -73,6 +88,8 @@ pub(crate) async fn run_spool(shared: &Shared, journal: &Journal) -> io::Result<
             runtime::sleep(CLOSING_INTERVAL).await;
         } else if spool.has_work() {
             writer.write_next().await?;
+            runtime::yield_briefly_if_due().await;
+        } else if has_erased {
             runtime::yield_briefly_if_due().await;
         } else if writer.idle_at.take_if(|it| *it <= now).is_some() {
             Box::pin(writer.empty()).await?;
@@ -170,6 +187,7 @@ impl Writer<'_> {
             record.place(end);
             end += record.size();
         }
+        self.note_records(&(start..end));
         let mut gather = Gather::with_capacity(1 + 5 * records.len());
         gather.copy(&self.block);
         for record in records {
@@ -188,6 +206,25 @@ impl Writer<'_> {
         (self.end, self.block) = (end, block);
         self.idle_at = Some(runtime::coarse_now().after(IDLE_TIME));
         (self.shared).count(|counters| counters.spooled_bytes += end - start);
+        Ok(())
+    }
+
+    fn note_records(&mut self, range: &Range<u64>) {
+        self.shared.queues.spool.areas.borrow_mut().fill(range);
+        if self.old_at.is_none() && !mutants::is_on(Mutant::BusySpoolNotErased) {
+            self.old_at = Some(runtime::coarse_now().after(AGE_MAX));
+        }
+    }
+
+    async fn erase(&mut self, range: Range<u64>) -> io::Result<()> {
+        let file = self.file.as_ref().expect("the spool has had records");
+        let zeros = AlignedBuffer::zeroed(ByteCount(range.end - range.start).as_usize());
+        let written = file.try_write_at(zeros.into(), range.start, Synced::Cached);
+        let written = self.shared.writes.spooling(written).await;
+        match written {
+            Err((_, error)) if runtime::is_disk_full(&error) => self.note_records(&range),
+            written => written.map_err(|(_, error)| error)?,
+        }
         Ok(())
     }
 
@@ -226,8 +263,15 @@ impl Writer<'_> {
         };
         spool.forget_position();
         match self.shared.writes.spooling(file.set_len(BLOCK_SIZE)).await {
-            Err(error) if !runtime::is_disk_full(&error) => Err(error),
-            _ => Ok(()),
+            Ok(()) => {
+                spool.areas.borrow_mut().clear();
+                self.old_at = None;
+            }
+            Err(error) if runtime::is_disk_full(&error) => {
+                self.idle_at = Some(runtime::coarse_now().after(IDLE_TIME));
+            }
+            Err(error) => return Err(error),
         }
+        Ok(())
     }
 }

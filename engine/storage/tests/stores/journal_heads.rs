@@ -138,8 +138,14 @@ both_backends!(
         corrupt(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 50);
+        let first = newest_file(&dir).await;
+        let intact = runtime::read_file(&first, ByteCount::mib(1)).await;
         node.close().await;
         corrupt(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
+        // A closing head can only tear before the other files are erased.
+        runtime::write_file_durably(&first, &intact.unwrap())
+            .await
+            .unwrap();
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 50);
         node.close().await;
@@ -244,12 +250,19 @@ fn a_truncated_newest_file_is_reported_if_it_may_have_lost_a_chunk() {
     }
 }
 
-/// Stops cleanly but leaves `ends` as it was, like releases up to 0.6.0.
+/// Stops cleanly but leaves `ends` as it was and erases nothing, like releases up to 0.6.0.
 async fn close_without_recording(dir: &Path, node: Node) {
-    let path = dir.join("data/ends");
-    let before = this_node().content(&path);
+    let paths = [dir.join("data/ends"), newest_file(dir).await];
+    let before = paths.each_ref().map(|it| this_node().content(it));
     node.close().await;
-    runtime::write_file_durably(&path, &before).await.unwrap();
+    let has_closing_head = newest_file(dir).await != paths[1];
+    for (path, content) in paths
+        .iter()
+        .zip(before)
+        .take(1 + usize::from(has_closing_head))
+    {
+        runtime::write_file_durably(path, &content).await.unwrap();
+    }
 }
 
 #[test]
@@ -351,7 +364,8 @@ async fn with_unfinished_spare_file(dir: &Path) -> Node {
     for seed in 0..3 {
         append_durably(&node.log(0), &batch(1, 3_000, seed)).await;
     }
-    runtime::sleep(Duration::from_secs(1)).await;
+    // After a longer pause, another chunk would follow.
+    runtime::sleep(Duration::from_millis(500)).await;
     assert_eq!(node.store.metrics().journal_size_bytes, 256 * 1024);
     node
 }

@@ -26,6 +26,8 @@ mod directories;
 #[cfg(test)]
 mod directory;
 #[cfg(test)]
+mod erasure;
+#[cfg(test)]
 mod even_flow;
 #[cfg(test)]
 mod false_gaps;

@@ -13,6 +13,9 @@ use crate::support::{
     Node, append, append_durably, batch, config, flip, log_id, read_all, roomy_reserve,
 };
 
+/// By this time a store has written its shared chunks, and no chunk without records has followed them yet.
+const OWN_WRITE_TIME: Duration = Duration::from_millis(1_500);
+
 /// Two stores with a log each, on a disk with so few syncs that appends wait for them.
 struct Pair {
     node: Node,
@@ -179,7 +182,7 @@ fn a_copy_restores_the_damaged_last_write_of_its_owner() {
     on_sim("restored", |dir| async move {
         let pair = Pair::open(&dir).await;
         let count = pair.share().await;
-        runtime::sleep(Duration::from_secs(2)).await;
+        runtime::sleep(OWN_WRITE_TIME).await;
         pair.kill();
         damage_last_chunk(&dir).await;
         let node = Node::open(&dir, 2).await;
@@ -193,7 +196,7 @@ fn a_head_that_drops_a_copy_proves_that_the_last_write_of_its_owner_is_damaged()
         on_sim("dropped", move |dir| async move {
             let pair = Pair::open(&dir).await;
             pair.share().await;
-            runtime::sleep(Duration::from_secs(2)).await;
+            runtime::sleep(OWN_WRITE_TIME).await;
             if closes {
                 pair.node.store.close().await.unwrap();
             } else {

@@ -14,7 +14,7 @@ use runtime::{Mesh, Queue, TaskGroup};
 use storage::{Log, LogConfig, StoreOptions};
 use types::{ByteCount, Offset, ShardId};
 
-use super::journal_damage::JournalDamage;
+use super::journal_damage::{JournalDamage, Unclosed};
 use super::script;
 use super::stores::{self, Stores};
 use crate::checkers::Violation;
@@ -29,6 +29,9 @@ const HANG_TIME: Duration = Duration::from_mins(1);
 
 /// The least stall that each store must report at the end of a hang.
 const STALL_MIN: Duration = Duration::from_secs(10);
+
+/// After this time without appends, a journal must be able to tell damage from a torn write.
+const PAUSE: Duration = Duration::from_secs(5);
 
 /// Direct writes would reveal a hang by themselves, so the values stay below their threshold.
 const VALUE_SIZE_MAX: u64 = 6_000;
@@ -45,6 +48,14 @@ struct Plan {
     /// Whether the journals hang along with the logs.
     hangs_journals: bool,
     is_closed: bool,
+    has_pause: bool,
+}
+
+/// What a process leaves behind.
+struct Left {
+    /// The durable ends of the logs.
+    durable: BTreeMap<u64, Offset>,
+    unclosed: Unclosed,
 }
 
 pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
@@ -54,9 +65,18 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let node = simulation.spawn_node("stores", 1, |_: Mesh<(), ()>| async {});
     choose_file_system(&node, seed);
     simulation.join(&node);
-    let checked = run_process(&simulation, &node, plan, rng.fork()).and_then(|durable| {
+    let checked = run_process(&simulation, &node, plan, rng.fork()).and_then(|left| {
         let shard = ShardId(rng.pick(&[0, plan.stores - 1]));
-        JournalDamage::plan(&node, shard, durable).check_at_rest(&simulation, &node, &mut rng)
+        if rng.percent(70) {
+            left.unclosed.restore(&node);
+        }
+        let damage = JournalDamage::plan(&node, shard, left.durable);
+        damage.check_at_rest(
+            &simulation,
+            &node,
+            plan.has_pause || plan.is_closed,
+            &mut rng,
+        )
     });
     if verbosity == Verbosity::History {
         println!("backlog: {plan:?}: {checked:?}");
@@ -75,13 +95,13 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     }
 }
 
-/// Runs the stores up to a power failure, and returns the durable ends of their logs.
+/// Runs the stores up to a power failure.
 fn run_process(
     simulation: &Simulation,
     node: &NodeHandle,
     plan: Plan,
     rng: Rng,
-) -> Result<BTreeMap<u64, Offset>, String> {
+) -> Result<Left, String> {
     let result = Rc::new(RefCell::new(None));
     let shared = Rc::clone(&result);
     let host = node.clone();
@@ -89,14 +109,14 @@ fn run_process(
         let shared = Rc::clone(&shared);
         let work = Box::pin(plan.work(host.clone(), rng.clone()));
         async move {
-            let durable = work.await;
-            shared.replace(Some(durable));
+            let left = work.await;
+            shared.replace(Some(left));
         }
     });
     let _timed_out = simulation.run_until(TIMEOUT, || result.borrow().is_some());
     simulation.crash(node, Crash::Power);
-    let durable = result.take();
-    durable.unwrap_or_else(|| Err("the stores do not recover from a hang".to_owned()))
+    let left = result.take();
+    left.unwrap_or_else(|| Err("the stores do not recover from a hang".to_owned()))
 }
 
 impl Plan {
@@ -114,10 +134,11 @@ impl Plan {
             lead: Duration::from_millis(rng.between(0, 300)),
             hangs_journals: rng.percent(50),
             is_closed: rng.percent(50),
+            has_pause: rng.clone().percent(50),
         }
     }
 
-    async fn work(self, node: NodeHandle, mut rng: Rng) -> Result<BTreeMap<u64, Offset>, String> {
+    async fn work(self, node: NodeHandle, mut rng: Rng) -> Result<Left, String> {
         let config = LogConfig {
             segment_size_max: self.segment_size,
             ..LogConfig::default()
@@ -139,11 +160,15 @@ impl Plan {
         for number in 0..self.logs {
             durable.insert(number, opened.log(number).positions().durable);
         }
+        if self.has_pause {
+            runtime::sleep(PAUSE).await;
+        }
+        let unclosed = Unclosed::copy(&node);
         if self.is_closed {
             let closed = Box::pin(opened.close()).await;
             closed.map_err(|error| error.to_string())?;
         }
-        Ok(durable)
+        Ok(Left { durable, unclosed })
     }
 
     /// Hangs the disk for so long that all appends are stuck. Fails if a store does not notice.

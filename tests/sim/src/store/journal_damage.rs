@@ -1,5 +1,6 @@
 //! Damages the newest writes of a journal after a power failure, or removes the journal or its newest
-//! file. A journal at rest, also after a clean stop, is cut or damaged before its last write.
+//! file. A journal at rest, also after a clean stop, is cut or damaged. Only after a pause or
+//! a clean stop does that include its last write.
 //!
 //! A replay may take a damaged last write for a torn one. But it must find every record that was durable
 //! before that write, or else report the damage. The disk is restored afterwards, so that the run can
@@ -111,21 +112,15 @@ impl JournalDamage {
     }
 
     /// Like [`Self::check`], for a journal whose chunks were all durable when the damage was
-    /// planned. The disk is not restored.
+    /// planned. With `is_proven`, every chunk must be known as synced. The disk is not restored.
     pub(super) fn check_at_rest(
         &self,
         simulation: &Simulation,
         node: &NodeHandle,
+        is_proven: bool,
         rng: &mut Rng,
     ) -> Result<String, String> {
-        let mut intact = node.copy_disk();
-        if rng.percent(70) {
-            // A ring without a free file gets no closing head.
-            for head in heads(node).iter().filter(|it| it.is_closing) {
-                intact.replace_directory(&head.path, &DiskImage::default());
-            }
-        }
-        node.restore_disk(&intact);
+        let intact = node.copy_disk();
         let mut own = heads(node);
         own.retain(|it| it.path.starts_with(&self.folder));
         let head = own.iter().max_by_key(|it| it.counter);
@@ -140,10 +135,11 @@ impl JournalDamage {
 
         // Only a later chunk tells a flipped bit from a torn write.
         let synced = newest.last().map_or(0, |it| it.durable_through);
+        let synced = if is_proven { u64::MAX } else { synced };
         let count = newest.iter().filter(|it| it.counter <= synced).count();
         if count > 0 {
             let any = rng.index(count);
-            let chunk = &newest[rng.pick(&[0, any])];
+            let chunk = &newest[rng.pick(&[0, any, count.saturating_sub(2), count - 1])];
             let position = chunk.position + rng.between(0, chunk.length - 1);
             node.restore_disk(&intact);
             node.flip_bits(&chunk.path, position, 1 << rng.between(0, 7));
@@ -195,14 +191,61 @@ impl JournalDamage {
     }
 }
 
+/// The journals of a running node, before a clean stop erases them.
+pub(super) struct Unclosed {
+    disk: DiskImage,
+    /// The last counter of each journal, by its folder.
+    counters: BTreeMap<PathBuf, u64>,
+}
+
+impl Unclosed {
+    pub(super) fn copy(node: &NodeHandle) -> Self {
+        let heads = heads(node).into_iter().map(|it| (it.path, it.counter));
+        let chunks = chunks(node).into_iter().map(|it| (it.path, it.counter));
+        let mut counters = BTreeMap::new();
+        for (path, counter) in heads.chain(chunks) {
+            let last = counters.entry(folder_of(&path)).or_default();
+            *last = counter.max(*last);
+        }
+        let disk = node.copy_disk();
+        Self { disk, counters }
+    }
+
+    /// Undoes the closing heads, as if no file had been free for them. That is possible for each journal
+    /// to which the stop has added nothing else.
+    pub(super) fn restore(&self, node: &NodeHandle) {
+        let mut disk = node.copy_disk();
+        for head in heads(node).iter().filter(|it| it.is_closing) {
+            let folder = folder_of(&head.path);
+            if self.counters[&folder] + 1 == head.counter {
+                disk.replace_directory(&folder, &self.disk);
+            }
+        }
+        node.restore_disk(&disk);
+    }
+}
+
+/// Returns the folders of the journals that end with a closing head.
+pub(super) fn closed_journals(node: &NodeHandle) -> Vec<PathBuf> {
+    let mut heads = heads(node);
+    let last = heads.iter().map(|it| it.generation).max();
+    heads.retain(|it| it.is_closing && Some(it.generation) == last);
+    heads.iter().map(|it| folder_of(&it.path)).collect()
+}
+
+fn folder_of(file: &Path) -> PathBuf {
+    file.parent().expect("the file is in a folder").to_owned()
+}
+
 /// The head of a journal file (docs/formats/journal.md).
 struct Head {
     path: PathBuf,
+    generation: u64,
     counter: u64,
     is_closing: bool,
 }
 
-/// Lists the heads of all journals, on a disk that has had only one run.
+/// Lists the heads of all journals.
 fn heads(node: &NodeHandle) -> Vec<Head> {
     let mut found = Vec::new();
     for (path, size) in node.files() {
@@ -212,6 +255,7 @@ fn heads(node: &NodeHandle) -> Vec<Head> {
             let counter = number(&content[24..32]);
             found.push(Head {
                 path,
+                generation: number(&content[16..20]),
                 counter,
                 is_closing: counter > 1 && counter == number(&content[32..40]),
             });

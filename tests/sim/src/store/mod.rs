@@ -13,7 +13,7 @@
 //! Every fourth restarts many young logs on a [`full_disk`], and another fourth hangs shards that
 //! are [`sharing`] their syncs, and adds [`journal_damage`] to their crashes. A third fourth hangs
 //! the disk under a [`backlog`], and then damages a journal at rest. The last fourth mixes synced
-//! and [`unsynced`] logs.
+//! and [`unsynced`] logs. Two of them also search the journals for the [`remains`] of old batches.
 //!
 //! ```text
 //!   driver ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
@@ -31,6 +31,7 @@ mod head_damage;
 mod journal_damage;
 mod keyed;
 mod model;
+mod remains;
 mod replicas;
 mod replicate;
 mod script;

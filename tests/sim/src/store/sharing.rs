@@ -21,6 +21,7 @@ use storage::{
 use types::{ByteCount, NodeId, Offset, ShardId};
 
 use super::journal_damage::JournalDamage;
+use super::remains::{self, ERASURE_TIME};
 use super::script;
 use super::stores::{self, OFFER_GUARD, log_id};
 use crate::checkers::Violation;
@@ -182,6 +183,9 @@ impl Driver<'_> {
             Some(Trouble::OfflineLog) => self.expect_progress(16)?,
             Some(Trouble::FullDisk) => self.fill_disk(),
             Some(Trouble::JournalDamage) => self.plan_damage()?,
+            None if self.failing.is_none() && self.rng.clone().percent(15) => {
+                self.expect_erasure()?;
+            }
             Some(Trouble::Truncations) | None => {}
         }
         if self.rng.percent(25) && process.epoch.trouble != Some(Trouble::FullDisk) {
@@ -195,6 +199,19 @@ impl Driver<'_> {
                 (self.simulation).run_until(Duration::from_millis(10), is_acknowledged);
         }
         Ok(())
+    }
+
+    /// Pauses the appends. Their batches must then leave all journals, including those that have copies.
+    fn expect_erasure(&mut self) -> Result<(), String> {
+        self.simulation.resume(self.node);
+        self.hung = None;
+        self.process.is_ready.set(false);
+        self.simulation.run_for(ERASURE_TIME);
+        self.process.is_ready.set(true);
+        match remains::batches(self.node).first() {
+            Some((path, _)) => Err(format!("{} still has an old batch", path.display())),
+            None => Ok(()),
+        }
     }
 
     fn hang(&mut self, shard: ShardId) {
@@ -272,7 +289,7 @@ impl Driver<'_> {
             (Operation::Write, 20),
             (Operation::Sync, 5),
         ]);
-        // After a failed sync, the page cache has chunks that the disk lacks (docs/exceptions.md).
+        // After a failed sync, the page cache has chunks that the disk lacks. The command line evicts them.
         self.needs_power_failure = self.failing.is_some() && operation == Operation::Sync;
         let fault = self.failing.map(|shard| DiskFault {
             path_contains: format!("/shard-{shard}/journal-"),
@@ -543,6 +560,7 @@ impl Process {
                 rng.between(1, self.epoch.pause_us_max),
             ))
             .await;
+            self.is_ready.wait_until(|it| *it).await;
         }
     }
 

@@ -1,9 +1,11 @@
 //! Synced and unsynced logs that share their stores, under kills, power failures and torn writes.
 //!
 //! A kill may take nothing that was acknowledged, and a power failure only what the windows allow. Meanwhile the logs
-//! change their durability, are truncated and deleted from, and meet a slow, full or failing disk.
+//! change their durability, are truncated and deleted from, and meet a slow, full or failing disk. Old batches must
+//! leave the journals and the spools, and a crash or a failed write may interrupt that.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,6 +15,8 @@ use runtime::sim::{Crash, DiskError, DiskFault, DiskPlan, NodeHandle, Operation,
 use storage::{Durability, Log, LogConfig, StoreOptions, Watermark, Window};
 use types::{ByteCount, Monotonic, Offset};
 
+use super::journal_damage::closed_journals;
+use super::remains::{self, ERASURE_TIME};
 use super::script;
 use super::stores::{self, Stores};
 use crate::checkers::Violation;
@@ -41,7 +45,7 @@ enum Trouble {
     /// A log goes offline when it is written out.
     FailedLog,
     FailedWrite,
-    /// The appends end long before the process does.
+    /// The appends end, or become a trickle, long before the process does.
     Quiet,
 }
 
@@ -87,6 +91,8 @@ struct Process {
     /// The logs, once they have passed their audit.
     logs: RefCell<Vec<Rc<Log>>>,
     is_quiet: Cell<bool>,
+    /// Whether log 1 goes on with a few unsynced batches while the others are quiet.
+    is_trickling: Cell<bool>,
     is_closing: Cell<bool>,
     result: RefCell<Option<Result<(), String>>>,
 }
@@ -188,6 +194,7 @@ impl Process {
             rng: RefCell::new(rng.fork()),
             logs: RefCell::default(),
             is_quiet: Cell::new(false),
+            is_trickling: Cell::new(false),
             is_closing: Cell::new(false),
             result: RefCell::new(None),
         }
@@ -221,18 +228,51 @@ impl Process {
         }
         if self.epoch.trouble == Some(Trouble::Quiet) {
             self.is_quiet.set(true);
-            simulation.run_for(QUIET_TIME);
-            let logs = self.logs.borrow();
-            let mut positions = logs.iter().map(|it| it.positions());
-            if let Some(positions) = positions.find(|it| it.synced < it.end) {
-                return Err(format!("a quiet log is not checkpointed: {positions:?}"));
+            let mut rng = rng.clone().fork();
+            if self.epoch.crash.is_some() && rng.percent(30) {
+                interrupt_erasure(simulation, node, &mut rng);
+            } else {
+                self.is_trickling.set(rng.percent(50));
+                self.check_quiet(simulation, node)?;
             }
         }
         if self.epoch.crash.is_none() {
             self.is_closing.set(true);
             (simulation.run_until(TIMEOUT, is_over)).map_err(|_| "the shutdown does not end")?;
+            let closed = closed_journals(node);
+            let mut left = remains::batches(node).into_iter();
+            let left = left.find(|it| closed.iter().any(|folder| it.0.starts_with(folder)));
+            if let Some((path, _)) = left.filter(|_| self.epoch.trouble.is_none()) {
+                return Err(format!("{} has a batch after a stop", path.display()));
+            }
         }
         self.result.take().unwrap_or(Ok(()))
+    }
+
+    /// Checks that quiet logs are checkpointed, that their batches are erased, and that the disk comes to rest.
+    fn check_quiet(&self, simulation: &Simulation, node: &NodeHandle) -> Result<(), String> {
+        let old: BTreeSet<u32> = remains::batches(node).into_iter().map(|it| it.1).collect();
+        simulation.run_for(QUIET_TIME);
+        let is_quiet = |&(number, _): &(u64, _)| number != 1 || !self.is_trickling.get();
+        let logs = (0..).zip(self.logs.borrow().clone()).filter(is_quiet);
+        let mut positions = logs.map(|it: (u64, Rc<Log>)| it.1.positions());
+        if let Some(positions) = positions.find(|it| it.synced < it.end) {
+            return Err(format!("a quiet log is not checkpointed: {positions:?}"));
+        }
+        drop(positions);
+        simulation.run_for(ERASURE_TIME.saturating_sub(QUIET_TIME));
+        let is_old = |it: &(_, u32)| old.contains(&it.1) || !self.is_trickling.get();
+        if let Some((path, _)) = remains::batches(node).into_iter().find(is_old) {
+            return Err(format!("{} still has an old batch", path.display()));
+        }
+        if !self.is_trickling.get() {
+            let operations = node.disk_operations();
+            simulation.run_for(ERASURE_TIME);
+            if node.disk_operations() > operations {
+                return Err("quiet stores do not come to rest".to_owned());
+            }
+        }
+        Ok(())
     }
 
     fn troubled_disk(&self, node: &NodeHandle, rng: &mut Rng) -> DiskPlan {
@@ -330,6 +370,10 @@ impl Process {
         }
         log.set_config(draw_config(&mut rng));
         while !self.is_closing.get() {
+            if number == 1 && self.is_trickling.get() {
+                trickle(log, model, &mut rng).await;
+                continue;
+            }
             let positions = log.positions();
             let is_active = !self.is_quiet.get() && log.check_online().is_ok();
             // On a full disk, these would keep the store from closing.
@@ -360,6 +404,38 @@ impl Process {
     }
 }
 
+/// Runs up to a random disk operation of the checkpoints and erasures that follow a pause. One may fail.
+fn interrupt_erasure(simulation: &Simulation, node: &NodeHandle, rng: &mut Rng) {
+    simulation.run_for(Duration::from_secs(rng.pick(&[0, 59, 74, 74])));
+    if rng.percent(30) {
+        let error = rng.pick(&[DiskError::Io, DiskError::Full]);
+        let fault = DiskFault {
+            path_contains: "/journal-".to_owned(),
+            ..DiskFault::once(Operation::Write, rng.between(0, 3), error)
+        };
+        node.set_disk(DiskPlan {
+            faults: vec![fault],
+            ..DiskPlan::default()
+        });
+    }
+    let last = node.disk_operations() + rng.between(1, 12);
+    let _is_at_rest = simulation.run_until(ERASURE_TIME, || node.disk_operations() >= last);
+}
+
+/// Appends a small batch with a long window, so that the spool is never unused.
+async fn trickle(log: &Log, model: &RefCell<Model>, rng: &mut Rng) {
+    log.set_config(LogConfig {
+        durability: Durability::Os,
+        window: Some(Window {
+            age: Duration::MAX,
+            records: u64::MAX,
+        }),
+        ..log.config()
+    });
+    append_value(log, model, &stores::random_value(16, rng), false).await;
+    runtime::sleep(Duration::from_millis(rng.between(500, 2_500))).await;
+}
+
 /// Returns limits under which the tails hold much more than a window.
 fn flood_options(options: StoreOptions) -> StoreOptions {
     StoreOptions {
@@ -382,11 +458,15 @@ async fn append(log: &Log, model: &RefCell<Model>, is_flood: bool, rng: &mut Rng
     if is_marked {
         log.set_tombstones_removed(log.positions().end);
     }
+    append_value(log, model, &value, is_marked).await;
+}
+
+async fn append_value(log: &Log, model: &RefCell<Model>, value: &[u8], is_marked: bool) {
     // A full disk or an offline log refuses the batch.
-    if let Ok(Ok(crc)) = runtime::timeout(SYNC_TIME_MAX, stores::append_value(log, &value)).await {
+    if let Ok(Ok(crc)) = runtime::timeout(SYNC_TIME_MAX, stores::append_value(log, value)).await {
         model.borrow_mut().batches.push(Appended {
             crc,
-            size: ByteCount::of(&value).0,
+            size: ByteCount::of(value).0,
             at: runtime::now(),
             config: log.config(),
             is_marked,
