@@ -25,6 +25,8 @@ types::mutants! {
         OneAddressDialed,
         /// A member of a multi-node quorum that is started standalone waits forever.
         LoneMemberWaits,
+        /// A node that has lost its metadata founds a new cluster beside its old logs.
+        FoundsBesideOldLogs,
         /// A controller allocates producer IDs from where its metadata ends.
         ProducerIdsNotSkipped,
         /// A standalone node continues with the leader epochs and incarnations of its metadata.

@@ -4,7 +4,7 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::node::recover_quorum;
+use broker::node::{Recovered, recover_quorum};
 use config::{NodeConfig, Voter};
 
 use crate::config::load;
@@ -37,9 +37,15 @@ pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
         )
         .into());
     }
-    let node = on_shard(config.io_backend, async move || {
+    let node = config.node_id;
+    let recovered = on_shard(config.io_backend, async move || {
         recover_quorum(&config).await
     })??;
+    if recovered == Recovered::Empty {
+        print(format!(
+            "node {node} had no metadata: it will start without topics, users or ACLs, and move its logs to unknown/\n"
+        ))?;
+    }
     Ok(print(format!(
         "node {node} is now the only voter of the controller quorum; start it first, then the others\n"
     ))?)

@@ -36,7 +36,6 @@ pub struct DataDir {
     clean_generation: Option<u32>,
     /// The machine's current boot ID, or zero if it is unknown.
     boot: u64,
-    was_in_cluster: bool,
     pub(super) has_removed: Cell<bool>,
     _lock: DirLock,
 }
@@ -109,7 +108,6 @@ impl DataDir {
         fs::sync_dir(&logs).await?;
         let has_removed = listed.iter().any(|it| layout.removed().ends_with(&it.name));
         Ok(Self {
-            was_in_cluster: listed.iter().any(|it| it.name == REGISTERED_NAME),
             has_removed: Cell::new(has_removed),
             layout,
             meta,
@@ -199,11 +197,6 @@ impl DataDir {
         recorded.unwrap_or(self.meta.generation - 1)
     }
 
-    /// Returns whether an earlier run has tried to register in a cluster.
-    pub fn was_in_cluster(&self) -> bool {
-        self.was_in_cluster
-    }
-
     /// Durably records that the current run is about to register.
     pub async fn record_registration(&self) -> Result<(), Error> {
         let generation = self.meta.generation;
@@ -259,6 +252,23 @@ impl DataDir {
         let layout = Layout::new(path.to_path_buf(), 0);
         let journals = list_journals(&layout).await;
         journals.is_ok_and(|journals| !journals.is_empty())
+    }
+
+    /// Returns whether a run has got beyond the creation of its metadata log in the first directory `path`.
+    /// A first start that was interrupted before that leaves none of these files.
+    pub async fn has_had_metadata(path: &Path) -> Result<bool, Error> {
+        let layout = Layout::new(path.to_path_buf(), 0);
+        let logs = fs::list_if_there(&layout.logs()).await;
+        let logs = logs.map_err(Error::io("listing", layout.logs()))?;
+        if !logs.is_empty() || fs::exists(&path.join(REGISTERED_NAME)).await? {
+            return Ok(true);
+        }
+        Ok(match Box::pin(recovery::read_ends(&layout)).await {
+            // The metadata log of release 0.1.0, which had no secret, is empty until the first topic.
+            Ok(Some(ends)) => ends.sequence.run.secret.is_some(),
+            Ok(None) => Self::is_used(path).await,
+            Err(_) => true,
+        })
     }
 
     /// Finds the end of every journal. All of them must be replayed before any log is opened.

@@ -64,6 +64,27 @@ impl DataDirs {
         DataDir::open(path, node).await
     }
 
+    /// Returns the directories that a start would initialize. Errors are left to that start.
+    pub async fn find_new(first: &Path, others: &[PathBuf]) -> Vec<PathBuf> {
+        let mut new = Vec::new();
+        let mut present = 0;
+        for path in others {
+            match probe(path).await {
+                Ok(DirState::Empty) => new.push(path.clone()),
+                Ok(DirState::Initialized) => present += 1,
+                Err(_) => {}
+            }
+        }
+        let listed = directories::read(first).await.ok().flatten();
+        if listed.is_some_and(|it| it.len() > present) {
+            new.clear(); // invariant 1
+        }
+        if matches!(probe(first).await, Ok(DirState::Empty)) {
+            new.insert(0, first.into());
+        }
+        new
+    }
+
     /// Opens the remaining directories. The first must already have its metadata log.
     ///
     /// Fails only if the directory list in the first one cannot be read or written. An error in any

@@ -92,6 +92,12 @@ pub(super) async fn remove(directory: &Path, but: &Path) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns whether the directory has a snapshot, or any log but the one of the current format.
+pub(super) async fn exists(directory: &Path) -> Result<bool, Error> {
+    let found = Found::list(directory).await?;
+    Ok(!found.snapshots.is_empty() || found.logs.iter().any(|&base| base > 0))
+}
+
 /// The indexes of the logs and snapshots in the directory.
 struct Found {
     logs: Vec<u64>,

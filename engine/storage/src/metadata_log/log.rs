@@ -101,6 +101,17 @@ impl MetadataLog {
         Ok(found.map(|(content, _)| content))
     }
 
+    /// Returns whether `metadata/` exists, but has no log or only zeros. Errors are left to the opening.
+    pub async fn is_missing(data_dir: &Path) -> bool {
+        let layout = Layout::new(data_dir.to_path_buf(), 0);
+        if earlier::exists(&layout.metadata()).await.unwrap_or(true) {
+            return false;
+        }
+        let path = log_path(&layout.metadata(), 0);
+        let stored = Box::pin(read_stored(&layout, &path)).await;
+        stored.is_ok_and(|it| it.bytes.iter().all(|&byte| byte == 0))
+    }
+
     async fn open_or(
         layout: &Layout,
         member: VoterId,

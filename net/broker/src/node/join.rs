@@ -17,6 +17,7 @@ use types::quorum::{LogContent, Membership};
 use types::{BrokerEpoch, Incarnation, LeaderEpoch, NodeId, VoterId};
 use wire::cluster::calls::{self, RegisterBroker};
 
+use super::founding::{check_joining, check_unused};
 use super::own_name::OwnName;
 use super::peer_handler::PeerHandler;
 use super::plan::StartError;
@@ -273,13 +274,16 @@ async fn bootstrap_or_join(
 ) -> Result<LogContent, StartError> {
     let content = match discover_cluster(&transport.calls, &transport.service, id).await {
         StartMode::Bootstrap => {
+            Box::pin(check_unused(data.layout().path())).await?;
             let content = LogContent::founded_by(id);
             log.replace(&content).await?;
             tracing::info!(cluster = %data.cluster_id(), "bootstrapped a new cluster");
             content
         }
         StartMode::Join(cluster) => {
-            data.join_cluster(storage::Identity(cluster)).await?;
+            let cluster = storage::Identity(cluster);
+            Box::pin(check_joining(data, cluster)).await?;
+            data.join_cluster(cluster).await?;
             tracing::info!(cluster = %data.cluster_id(), "joining a cluster");
             LogContent::default()
         }

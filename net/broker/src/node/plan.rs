@@ -1,12 +1,14 @@
 //! Startup parameters, milestones and errors.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use config::NodeConfig;
 use runtime::PeerGone;
+use storage::Identity;
 use types::{NodeId, ShardId};
 
 use super::evidence::MissingEvidence;
@@ -110,12 +112,24 @@ pub enum StartError {
         "this node belongs to a cluster: set quorum.voters and cluster.secret.file, and start it with `riverrun serve`"
     )]
     NotStandalone,
-    /// Unlike the other members, the only voter must not simply be started with its cluster settings.
+    /// The node would have to found a new cluster in a data directory that has been used.
     #[error(
-        "this node belongs to a cluster, and has no metadata: see \"One metadata log is corrupt or outdated\" in \
-         docs/recovery.md"
+        "data directory {path} has been used, but has no metadata, and no other voter supplies it: put the files of \
+         metadata/ back, or if this node belongs to a cluster, list a node that has them in quorum.voters; to start \
+         without topics, users and ACLs instead, run `riverrun recover-quorum --accept-data-loss` (see \"The metadata \
+         is missing\" in docs/recovery.md)"
     )]
-    MemberWithoutMetadata,
+    MetadataLost { path: PathBuf },
+    #[error(
+        "data directory {path} has no metadata, and has the data of cluster {own}, but the voters are in cluster \
+         {cluster}: correct quorum.voters, or start with empty data directories to join that cluster (see \"The \
+         metadata is missing\" in docs/recovery.md)"
+    )]
+    OtherCluster {
+        path: PathBuf,
+        own: Identity,
+        cluster: Identity,
+    },
     #[error(
         "this node has replicas of the tiered topic {topic}: set remote.log.storage.system.enable to true, and remote.storage.url to its store"
     )]

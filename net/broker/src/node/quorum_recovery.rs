@@ -5,37 +5,49 @@ use std::sync::Arc;
 
 use config::NodeConfig;
 use controller::{RecoveryTime, snapshot};
-use storage::{DataDirs, MetadataLog};
+use storage::{DataDir, DataDirs, MetadataLog};
+use types::VoterId;
 use types::quorum::{EntryId, EntryKind, LogContent, Membership, RECOVERY_SHIFT, TermStart};
-use types::{NodeId, VoterId};
 
 use super::plan::StartError;
 use crate::controller::{Metadata, MetadataError, StateMachine as _, initial_metadata};
 use crate::mutants::{Mutant, is_on};
 
-/// Makes a stopped node the only voter, and returns its ID. All entries in its log are kept,
+/// The metadata with which a recovered quorum begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recovered {
+    FromLog,
+    /// The node has lost its metadata log.
+    Empty,
+}
+
+/// Makes a stopped node the only voter. All entries in its log are kept,
 /// because it is no longer possible to determine which were committed.
 ///
 /// Fails with [`StartError::Storage`] if the node is running, and with
-/// [`StartError::NothingToRecover`] if it has no metadata.
+/// [`StartError::NothingToRecover`] if it has never had metadata.
 pub fn recover_quorum(
     config: &Arc<NodeConfig>,
-) -> Pin<Box<dyn Future<Output = Result<NodeId, StartError>> + '_>> {
+) -> Pin<Box<dyn Future<Output = Result<Recovered, StartError>> + '_>> {
     // Without the box, the caller's crate would compile the storage engine's futures again.
     Box::pin(recover(config))
 }
 
-async fn recover(config: &Arc<NodeConfig>) -> Result<NodeId, StartError> {
+async fn recover(config: &Arc<NodeConfig>) -> Result<Recovered, StartError> {
     let (path, others) = config.first_data_dir();
     let data = DataDirs::open_first(path, others, config.node_id).await?;
     let id = VoterId::new(data.node(), data.directory_id().0);
     let (log, content) = MetadataLog::open_to_join(data.layout(), id).await?;
     if content.snapshot.membership == Membership::default() && content.entries.is_empty() {
-        return Err(StartError::NothingToRecover);
+        if !DataDir::has_had_metadata(path).await? {
+            return Err(StartError::NothingToRecover);
+        }
+        log.replace(&LogContent::founded_by(id)).await?;
+        return Ok(Recovered::Empty);
     }
     let content = with_sole_voter(id, &content, &initial_metadata(config))?;
     log.replace(&content).await?;
-    Ok(data.node())
+    Ok(Recovered::FromLog)
 }
 
 fn with_sole_voter(

@@ -41,7 +41,7 @@ use super::services::{Services, set_once};
 use super::supervisor::{Listening, run_ticks, supervise};
 use super::watchdog::run_watchdog;
 use super::worker::Worker;
-use super::{directories, endpoints, mesh};
+use super::{directories, endpoints, founding, mesh};
 use crate::causes::with_causes;
 use crate::controller::{
     ControllerDriver, LocalController, MessageQueue, QuorumDriver, initial_metadata,
@@ -111,8 +111,7 @@ async fn run_worker(shard: Rc<Shard>, local: Rc<LocalController>, plan: Arc<Plan
 /// Runs the steps that happen once per node. Called on shard 0.
 async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError> {
     let shard = &node.shard;
-    let (path, others) = plan.config.first_data_dir();
-    let first = DataDirs::open_first(path, others, shard.node()).await?;
+    let first = Box::pin(open_first(node, plan)).await?;
     let endpoints = endpoints::open(shard, &node.services).await?;
     let (listeners, acceptor) = listen(shard, plan).await?;
     let acceptor = Rc::new(acceptor);
@@ -188,6 +187,14 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     data.close_clean(&is_clean).await?;
     drop(signals);
     Ok(())
+}
+
+/// Locks the first data directory, unless the node must not start with it.
+async fn open_first(node: &Rc<Worker>, plan: &Plan) -> Result<DataDir, StartError> {
+    let (path, others) = plan.config.first_data_dir();
+    Box::pin(founding::check_lone_node(&plan.config)).await?;
+    resume_clock(node, storage::last_clock(path).await).await;
+    Ok(DataDirs::open_first(path, others, node.shard.node()).await?)
 }
 
 fn announce_listening(plan: &Plan, listening: &Listening) {
@@ -520,13 +527,6 @@ async fn open_controller(
     plan: &Plan,
     data: &DataDir,
 ) -> Result<Rc<ControllerDriver>, StartError> {
-    // A member without its metadata would found a second quorum, and set all its logs aside.
-    if data.was_in_cluster() {
-        let stored = Box::pin(MetadataLog::read(data.layout().path())).await;
-        if stored.map_err(StartError::of_standalone)?.is_none() {
-            return Err(StartError::MemberWithoutMetadata);
-        }
-    }
     let metadata = initial_metadata(&plan.config);
     let id = VoterId::new(data.node(), data.directory_id().0);
     let log = MetadataLog::open(data.layout(), id).await;

@@ -31,6 +31,7 @@ use crate::rng::Rng;
 
 mod clock_jumps;
 mod deadlines;
+mod empty_starts;
 mod error_codes;
 mod quotas;
 mod rebuilds;

@@ -235,6 +235,7 @@ fn a_standalone_node_keeps_its_records_if_its_damaged_metadata_log_is_removed() 
     run.assert_refuses(1, "it is a standalone node");
 
     run.cluster.empty_metadata(NodeId(1));
+    run.cluster.recover_quorum(NodeId(1)).unwrap();
     run.cluster.start_all();
     run.heal()?;
     let batches = |it: &damage::Segment| record::Batches::new(&host.content(&it.path)).count();
