@@ -105,6 +105,40 @@ fn a_required_mount_is_checked_before_the_directory_is_created() {
 }
 
 #[test]
+fn serve_and_doctor_refuse_a_new_data_directory_in_memory() {
+    let data = format!("/dev/shm/riverrun-in-memory-{}", std::process::id());
+    let setting = format!("data.dir={data}");
+    let served = run(&["serve", "--set", &setting]);
+    assert_eq!(served.status.code(), Some(1));
+    assert!(stderr(&served).contains("in memory"), "{}", stderr(&served));
+    let checked = run(&["doctor", "--no-sync-rate", "--data", &data]);
+    assert_eq!(checked.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&checked.stdout).contains("in memory"));
+    assert!(!std::path::Path::new(&data).exists());
+}
+
+#[test]
+fn a_node_without_its_metadata_starts_only_after_a_recovery() {
+    let scratch = Scratch::new("emptied");
+    let (status, _) = Node::dev(scratch.path()).start().terminate();
+    assert_eq!(status.code(), Some(0));
+    let data = scratch.path().to_str().unwrap();
+    let setting = format!("data.dir={data}");
+    std::fs::write(scratch.path().join("metadata/log-00000000000000000000"), "").unwrap();
+    let served = run(&["serve", "--set", &setting]);
+    assert_eq!(served.status.code(), Some(1));
+    let message = stderr(&served);
+    assert!(message.contains("has no metadata"), "{message}");
+    let checked = run(&["doctor", "--no-sync-rate", "--data", data]);
+    assert_eq!(checked.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&checked.stdout).contains("has no metadata"));
+    let recovered = run(&["recover-quorum", "--accept-data-loss", "--set", &setting]);
+    assert!(String::from_utf8_lossy(&recovered.stdout).contains("without topics"));
+    let (status, _) = Node::dev(scratch.path()).start().terminate();
+    assert_eq!(status.code(), Some(0));
+}
+
+#[test]
 fn config_explain_describes_a_key() {
     let output = run(&["config", "explain", "journal.max.bytes"]);
     assert_eq!(output.status.code(), Some(0));

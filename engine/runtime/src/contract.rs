@@ -199,6 +199,9 @@ pub enum LaunchError {
 /// during a check may leave that behind.
 pub const PROBE_FILE_PREFIX: &str = ".preflight-";
 
+/// The name of the check in [`crate::check_data_dir`] that says whether direct I/O works.
+pub const DIRECT_IO_CHECK: &str = "direct I/O";
+
 /// The result of one preflight check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {

@@ -101,9 +101,9 @@ pub use clock::{busy_time, coarse_now, cpu_wait_time, now, random_bytes, random_
 pub use clock_jumps::{TimeBounds, expiry_time, stamp_time, time_bounds};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
-    Check, Denied, DirEntry, DiskSpace, EntryKind, IoBackend, LaunchError, LaunchOptions,
-    LockError, OpenMode, Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls,
-    Synced, Transferred, Turns, is_disk_full, is_unreadable,
+    Check, DIRECT_IO_CHECK, Denied, DirEntry, DiskSpace, EntryKind, IoBackend, LaunchError,
+    LaunchOptions, LockError, OpenMode, Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue,
+    Signal, Stalls, Synced, Transferred, Turns, is_disk_full, is_unreadable,
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{

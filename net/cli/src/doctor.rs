@@ -12,7 +12,7 @@ use std::{fs, io};
 use broker::causes::with_causes;
 use broker::controller::{clock_skew, own_status};
 use broker::http::unknown_logs_notice;
-use broker::node::descriptors;
+use broker::node::{descriptors, inspect_directories};
 use broker::rpc::{CallError, ClusterSettings, Dialer, RpcClient};
 use config::NodeConfig;
 use controller::Image;
@@ -30,6 +30,7 @@ use crate::mount_options::mounted_with_discard;
 use crate::output::Stdout;
 use crate::secret_files;
 use crate::shard::on_shard;
+use crate::start::{check_mounts, check_places};
 use crate::sync_probe::{Probe, probe_syncs};
 
 /// Arguments of `riverrun doctor`.
@@ -109,6 +110,9 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     let can_start = checks.iter().all(Check::is_ok);
     checks.extend(check_certificates(&config));
     checks.extend(secret_files::checks(&config));
+    if can_start {
+        checks.extend(check_start(&config)?);
+    }
     let mut scratch_dirs = Vec::new();
     let mut usable = Vec::new();
     for path in &config.data_dirs {
@@ -167,6 +171,27 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
 fn check_open_files(config: &NodeConfig) -> Result<Check, Failure> {
     let shards = runtime::allowed_cpus()?.len();
     Ok(descriptors::check(config, shards))
+}
+
+/// Reports the reasons for which `serve` would refuse to start empty.
+fn check_start(config: &NodeConfig) -> Result<Vec<Check>, Failure> {
+    let mut checks = check_places(config)?;
+    if config.data_mount_required
+        && let Err(error) = check_mounts(&config.data_dirs)
+    {
+        checks.push(failed(
+            "data directory",
+            with_causes(&error),
+            "mount its disk",
+        ));
+    }
+    let own = config.clone();
+    let inspect = async move || (inspect_directories(&own).await.refusal).map(|it| it.to_string());
+    if let Some(refusal) = on_shard(config.io_backend, inspect)? {
+        let fix = "restore the metadata, or pass --config if the node has other voters";
+        checks.push(failed("metadata", refusal, fix));
+    }
+    Ok(checks)
 }
 
 /// Warns about the `discard` mount option. A node runs with it, so the check does not fail.

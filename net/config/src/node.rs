@@ -228,7 +228,9 @@ node_keys! {
     data_dirs: Vec<PathBuf> = "data.dir",
         Kind::Paths { count_max: DATA_DIRS_MAX }, None, Some("./riverrun-data");
     /// Whether the node refuses to start unless each data directory is on a separately mounted file
-    /// system. The directory or its parent must be a mount point other than `/`.
+    /// system. The directory or its parent must be a mount point other than `/`. If not set, `serve`
+    /// refuses only to create a data directory in memory, in systemd's private `/tmp`, or below a
+    /// mount point of `/etc/fstab` that is not mounted. An explicit false allows those too.
     data_mount_required: bool = "data.mount.required", Kind::Boolean, None, Some("false");
     /// The number of shards. Each shard is a thread that uses one core. If not set, there is one
     /// shard for each core available to the process. A higher number is accepted with a warning.

@@ -12,7 +12,9 @@ use types::{BLOCK_SIZE, ByteCount};
 use super::direct::open_direct;
 use super::file_system::{self, DirectIo};
 use super::{residency, sys};
-use crate::contract::{Check, Outcome, PROBE_FILE_PREFIX, is_disk_full, lacks_fallocate};
+use crate::contract::{
+    Check, DIRECT_IO_CHECK, Outcome, PROBE_FILE_PREFIX, is_disk_full, lacks_fallocate,
+};
 
 /// A block aligned for direct I/O.
 #[repr(align(4096))]
@@ -36,14 +38,13 @@ fn during(step: &'static str) -> impl Fn(io::Error) -> Failed {
 
 /// See [`crate::check_data_dir`].
 pub(crate) fn check_data_dir(directory: &Path) -> Vec<Check> {
-    const DIRECT_IO: &str = "direct I/O";
     let path = directory.join(format!("{PROBE_FILE_PREFIX}{}", std::process::id()));
     match try_direct_io(&path) {
         Ok((file, direct_io)) => vec![
-            Check::new(DIRECT_IO, judge_direct_io(directory, direct_io)),
+            Check::new(DIRECT_IO_CHECK, judge_direct_io(directory, direct_io)),
             Check::new("fallocate", try_fallocate(directory, &file)),
         ],
-        Err(failed) => vec![Check::new(DIRECT_IO, failed.explain(directory))],
+        Err(failed) => vec![Check::new(DIRECT_IO_CHECK, failed.explain(directory))],
     }
 }
 
@@ -99,7 +100,7 @@ fn judge_direct_io(directory: &Path, direct_io: DirectIo) -> Outcome {
     };
     Outcome::warning(format!(
         "the file system of {directory} {cause}, so writes go through the page cache before they \
-         are synced; after a disk error, remount it before you restart the node"
+         are synced"
     ))
 }
 

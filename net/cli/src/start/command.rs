@@ -25,7 +25,7 @@ use super::dev_security::{DevSecurity, LISTENER};
 use super::logging::{LogWriter, Logging};
 use super::ready::{Addresses, Readiness, Setup};
 use super::scratch::{self, Scratch};
-use super::{addresses, dev_cluster, dev_control, dev_setup, mounts, parent};
+use super::{addresses, dev_cluster, dev_control, dev_setup, lasting, mounts, page_cache, parent};
 use crate::apply::TOPICS_VARIABLE;
 use crate::args::OutputFormat;
 use crate::config::{Loaded, is_properties, load, load_for_dev};
@@ -190,26 +190,31 @@ pub(crate) fn serve(args: &Serve) -> Result<(), Failure> {
     )
 }
 
-/// The options that set the listen addresses, for use in hints.
+/// The differences between the commands that run a node.
 #[derive(Clone, Copy, Debug)]
-struct ListenOptions {
+struct CommandOptions {
+    /// The options that set the listen addresses, for use in hints.
     clients: &'static str,
     admin: &'static str,
+    /// Whether new data directories must be in a place that lasts.
+    needs_lasting_data: bool,
 }
 
-const DEV_OPTIONS: ListenOptions = ListenOptions {
+const DEV_OPTIONS: CommandOptions = CommandOptions {
     clients: "--listen ",
     admin: "--admin ",
+    needs_lasting_data: false,
 };
 
-const SERVE_OPTIONS: ListenOptions = ListenOptions {
+const SERVE_OPTIONS: CommandOptions = CommandOptions {
     clients: "--set listen=",
     admin: "--set admin.listen=",
+    needs_lasting_data: true,
 };
 
 fn run_node(
     loaded: Loaded,
-    options: ListenOptions,
+    options: CommandOptions,
     heartbeat: Option<Duration>,
     readiness: &Arc<Readiness>,
     announce: impl Fn(&LogWriter, Milestone) + Send + Sync + 'static,
@@ -223,9 +228,7 @@ fn run_node(
     }
     let cluster = ClusterSettings::read(&config)?.map(Arc::new);
     let (listen, admin) = addresses::resolve_all(&config)?;
-    if config.data_mount_required {
-        mounts::check(&config.data_dirs)?;
-    }
+    check_places(&config, options)?;
     let _adopted = scratch::adopt(config.first_data_dir().0);
     prepare_directories(&config)?;
     let launch = launch_options(&config)?;
@@ -378,6 +381,26 @@ pub(crate) fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failu
     })
 }
 
+/// Checks the file systems on which the data directories are, or would be.
+fn check_places(config: &NodeConfig, options: CommandOptions) -> Result<(), Failure> {
+    if config.data_mount_required {
+        mounts::check(&config.data_dirs)?;
+    }
+    if !options.needs_lasting_data {
+        return Ok(());
+    }
+    for check in lasting::checks(config)? {
+        match check.outcome {
+            runtime::Outcome::Failed { what, fix } => {
+                return Err(PreflightFailed { what, fix }.into());
+            }
+            runtime::Outcome::Warning { detail } => tracing::warn!("{detail}"),
+            runtime::Outcome::Ok { .. } | runtime::Outcome::Full { .. } => {}
+        }
+    }
+    Ok(())
+}
+
 /// Creates the first data directory, and checks the machine and the other directories.
 fn prepare_directories(config: &NodeConfig) -> Result<(), Failure> {
     let (first, others) = config.first_data_dir();
@@ -416,13 +439,20 @@ fn check_machine(config: &NodeConfig, first: &Path) -> Result<(), PreflightFaile
     Ok(())
 }
 
-/// Checks a data directory, and logs a warning for what its file system lacks.
+/// Checks a data directory, and logs a warning for what its file system lacks. Unless direct I/O is known to
+/// work, the directory is evicted from the page cache.
 fn check_data_dir(path: &Path) -> Vec<runtime::Check> {
     let checks = runtime::check_data_dir(path);
     for check in &checks {
         if let runtime::Outcome::Warning { detail } = &check.outcome {
             tracing::warn!("{detail}");
         }
+    }
+    let is_direct = |it: &runtime::Check| {
+        it.name == runtime::DIRECT_IO_CHECK && matches!(it.outcome, runtime::Outcome::Ok { .. })
+    };
+    if !checks.iter().any(is_direct) {
+        page_cache::evict(path);
     }
     checks
 }
@@ -443,7 +473,7 @@ fn warn_if_unusable(path: &Path) {
 /// Builds the error for a failed bind, with a hint where there is one.
 fn cannot_listen(
     plan: &Plan,
-    options: ListenOptions,
+    options: CommandOptions,
     address: SocketAddr,
     source: io::Error,
 ) -> Failure {

@@ -277,6 +277,8 @@ fn node(
         format!("admin.listen={admin}"),
         format!("cores={cores}"),
         "shards.pinned=false".to_owned(),
+        // Unlike `serve`, this command may keep its data in memory.
+        "data.mount.required=false".to_owned(),
     ];
     if listen.ip().is_unspecified() {
         settings.push(format!("advertised={name}127.0.0.1:{}", listen.port()));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotMounted {
+pub(crate) enum NotMounted {
     #[error(
         "no file system is mounted at the data directory {} or its parent; mount it, or set \
          data.mount.required = false", .path.display()
@@ -22,7 +22,7 @@ pub(super) enum NotMounted {
 }
 
 /// Checks that each directory or its parent is a mount point.
-pub(super) fn check(directories: &[PathBuf]) -> Result<(), NotMounted> {
+pub(crate) fn check(directories: &[PathBuf]) -> Result<(), NotMounted> {
     for path in directories {
         let is_mounted = is_mounted(path).map_err(|source| {
             let path = path.clone();
