@@ -192,7 +192,8 @@ node_keys! {
     replica_lag_max: Duration = "replica.lag.time.max.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("30000");
     /// A follower leaves the ISR if it keeps taking longer than this to confirm a write, and four
-    /// times as long as the other replicas. Raise it to keep one distant replica in sync.
+    /// times as long as the other replicas, unless it is only busy or is the last follower. Raise it
+    /// to keep one distant replica in sync.
     replica_latency_max: Duration = "replica.latency.max.ms",
         Kind::Integer { min: 10, max: COUNT_MAX }, Milliseconds, Some("250");
     /// A voter starts an election after between 1 and 1.5 times this long without a message from

@@ -31,7 +31,7 @@ const SLOW_WRITES_MIN: u32 = 3;
 const SLOW_FOR: Duration = Duration::from_secs(5);
 
 /// A disk that writes this much per second is busy, and must be slower for longer.
-const BUSY_RATE: ByteCount = ByteCount::mib(1);
+pub(crate) const BUSY_RATE: ByteCount = ByteCount::mib(1);
 const BUSY_SLOW_FACTOR: u32 = 16;
 const BUSY_SLOW_FOR: Duration = Duration::from_secs(30);
 

@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, PartitionEpoch};
 
-use crate::lag::{Lag, LagLimits, SLOW_FACTOR, Sample, join_limit};
+use crate::lag::{Lag, LagLimits, SLOW_FACTOR, SLOW_FOR, Sample, join_limit};
 use crate::model::{Broker, Durability, Fetch, LogMarks, Partition, Proposal};
 use crate::mutants::{self, Mutant};
 use crate::remote::{RemoteReplica, Standing};
+use crate::removal::{Circumstances, Removal};
 
 /// The retry interval for an unresolved proposal.
 const RETRY_AFTER: Duration = Duration::from_millis(300);
+
+/// The interval at which an overdue follower that may stay is judged again.
+const REVIEW_AFTER: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct InSyncReplicas {
@@ -119,8 +123,10 @@ impl InSyncReplicas {
         if own.recent <= join_limit(self.limits.latency) || self.is_needed_by_target(index) {
             return Standing::Good;
         }
-        let to_leave = self.relative_limit(index, Duration::ZERO, |it| it.node_latency.recent);
-        let to_join = self.relative_limit(index, Duration::ZERO, |it| it.node_latency.lasting);
+        let to_leave =
+            self.relative_limit(index, Duration::ZERO, |it| Some(it.node_latency.recent));
+        let to_join =
+            self.relative_limit(index, Duration::ZERO, |it| Some(it.node_latency.lasting));
         if own.lasting > to_leave {
             Standing::Slow
         } else if own.recent > join_limit(to_join) {
@@ -130,12 +136,21 @@ impl InSyncReplicas {
         }
     }
 
-    /// Returns whether a reassignment leaves no more replicas than `min.insync.replicas`, and this
-    /// one among them. It can then stay in the ISR however slow it is.
+    /// Returns the size below which the ISR never falls because a follower is slow. An acknowledged
+    /// record would otherwise have one copy, and nothing remains with which to compare the follower.
+    fn size_min(&self) -> usize {
+        if mutants::is_on(Mutant::LastFollowerRemoved) {
+            return self.min_isr;
+        }
+        self.min_isr.max(2)
+    }
+
+    /// Returns whether a reassignment leaves no more replicas than [`Self::size_min`], and this one
+    /// among them. It can then stay in the ISR however slow it is.
     fn is_needed_by_target(&self, index: usize) -> bool {
         let staying = self.followers.iter().filter(|it| !it.is_leaving).count();
         let staying = staying + usize::from(!self.is_leader_leaving);
-        staying <= self.min_isr.min(self.followers.len()) && !self.followers[index].is_leaving
+        staying <= self.size_min().min(self.followers.len()) && !self.followers[index].is_leaving
     }
 
     /// Returns the limit on a follower's latency, given those of the leader and the other followers.
@@ -144,12 +159,12 @@ impl InSyncReplicas {
         &self,
         index: usize,
         leader: Duration,
-        latency: impl Fn(&RemoteReplica) -> Duration,
+        latency: impl Fn(&RemoteReplica) -> Option<Duration>,
     ) -> Duration {
         let counts = |is_leaving: bool| !is_leaving || self.followers[index].is_leaving;
         let others = self.followers.iter().enumerate();
         let others = others.filter(|(other, it)| *other != index && counts(it.is_leaving));
-        let mut latencies: Vec<Duration> = others.map(|(_, it)| latency(it)).collect();
+        let mut latencies: Vec<Duration> = others.filter_map(|(_, it)| latency(it)).collect();
         latencies.extend(counts(self.is_leader_leaving).then_some(leader));
         latencies.sort_unstable();
         let median = latencies.get(latencies.len() / 2);
@@ -162,6 +177,10 @@ impl InSyncReplicas {
             // An append that needs no sync says nothing about the disk, and the probes time the link.
             if let Some(sample) = follower.sample.take()
                 && self.durability == Durability::Synced
+                // The leader's own sync has no transfer, so only another follower is a comparison.
+                && (self.in_sync_count > 2
+                    || !matches!(sample, Sample::Slow { .. })
+                    || mutants::is_on(Mutant::LoneFollowerCondemned))
             {
                 take(follower.broker.node, sample);
             }
@@ -280,85 +299,143 @@ impl InSyncReplicas {
 
     /// Returns the proposal to send now, if any. A replica can join once it has persisted up to
     /// `join_offset`.
-    pub(crate) fn poll(&mut self, join_offset: Offset, now: Monotonic) -> Option<&Proposal> {
+    pub(crate) fn poll(
+        &mut self,
+        join_offset: Offset,
+        circumstances: &dyn Fn(NodeId) -> Circumstances,
+        now: Monotonic,
+    ) -> Option<&Proposal> {
         if self.followers.is_empty() {
             return None;
         }
         if self.pending.is_none() {
-            self.pending = self.propose(join_offset, now).map(Box::new);
+            self.pending = self.propose(join_offset, circumstances, now).map(Box::new);
         }
         self.pending.as_mut()?.send(now)
     }
 
     /// Proposes to add every follower that has caught up, and to remove the slowest of those that
     /// lag.
-    fn propose(&mut self, join_offset: Offset, now: Monotonic) -> Option<PendingProposal> {
-        let removed = self.follower_to_remove(now);
-        let needs_more = !self.has_min_isr();
+    fn propose(
+        &mut self,
+        join_offset: Offset,
+        circumstances: &dyn Fn(NodeId) -> Circumstances,
+        now: Monotonic,
+    ) -> Option<PendingProposal> {
+        let mut removed = self.follower_to_remove(circumstances, now);
+        let needs_any = !self.has_min_isr();
+        let needs_working = self.in_sync_count < self.size_min();
         for (index, follower) in self.followers.iter_mut().enumerate() {
-            let has_enough = follower
-                .reported
-                .is_some_and(|it| it.persisted_end >= join_offset);
-            let is_steady =
-                needs_more || (follower.standing == Standing::Good && !follower.lag.is_slow(now));
             follower.is_proposed = if follower.is_in_sync {
-                removed != Some(index)
+                removed.is_none_or(|it| it.0 != index)
             } else {
-                follower.may_join && has_enough && is_steady
+                let has_enough = follower
+                    .reported
+                    .is_some_and(|it| it.persisted_end >= join_offset);
+                let works = !follower.node_latency.is_unreachable && !follower.lag.has_hung_disk;
+                let is_steady = follower.standing == Standing::Good && !follower.lag.is_slow(now);
+                follower.may_join
+                    && has_enough
+                    && (is_steady || needs_any || (needs_working && works))
             };
         }
-        if let Some(index) = removed {
+        if let Some((index, _)) = removed {
             self.followers[index].give_up(now);
         } else {
-            self.remove_slow_node();
+            removed = self.remove_slow_node();
         }
         if (self.followers.iter()).all(|it| it.is_proposed == it.is_in_sync) {
             return None;
         }
         let proposed = self.followers.iter().filter(|it| it.is_proposed);
         let proposed = proposed.map(|follower| follower.broker);
-        let proposal = Proposal {
-            leader_epoch: self.leader_epoch,
-            partition_epoch: self.partition_epoch,
-            isr: std::iter::once(self.leader).chain(proposed).collect(),
-        };
-        Some(PendingProposal::new(proposal, now))
+        Some(PendingProposal {
+            proposal: Proposal {
+                leader_epoch: self.leader_epoch,
+                partition_epoch: self.partition_epoch,
+                isr: std::iter::once(self.leader).chain(proposed).collect(),
+            },
+            removed: removed.map(|(index, why)| (self.followers[index].broker.node, why)),
+            due: now,
+        })
     }
 
     /// Takes the follower on the slowest node out of the proposed ISR, if that can spare it. Its
     /// replacement may join in the same step, so that a reassignment never completes with both.
-    fn remove_slow_node(&mut self) {
-        let proposed = self.followers.iter().filter(|it| it.is_proposed).count();
-        let slow = self.followers.iter_mut();
-        let slow = slow.filter(|it| it.is_proposed && it.standing == Standing::Slow);
-        if let Some(slowest) = slow.max_by_key(|it| it.node_latency.lasting) {
-            slowest.is_proposed = proposed < self.min_isr;
+    fn remove_slow_node(&mut self) -> Option<(usize, Removal)> {
+        let slow = self.followers.iter().enumerate();
+        let slow = slow.filter(|(_, it)| it.is_proposed && it.standing == Standing::Slow);
+        let slow = slow.map(|(index, it)| (index, it.node_latency));
+        let (index, latency) = slow.max_by_key(|(_, it)| (it.is_unreachable, it.lasting))?;
+        let (removal, size_min) = if latency.is_unreachable {
+            (Removal::Unreachable, self.min_isr)
+        } else {
+            (Removal::SlowNode(latency.lasting), self.size_min())
+        };
+        // The leader takes the follower's place in this count.
+        if self.followers.iter().filter(|it| it.is_proposed).count() < size_min {
+            return None;
+        }
+        self.followers[index].is_proposed = false;
+        Some((index, removal))
+    }
+
+    /// Returns the slowest of the followers that are overdue without an excuse.
+    fn follower_to_remove(
+        &mut self,
+        circumstances: &dyn Fn(NodeId) -> Circumstances,
+        now: Monotonic,
+    ) -> Option<(usize, Removal)> {
+        loop {
+            let indexes = 0..self.followers.len();
+            let is_due = |index: &usize| self.removal_time(*index, now).is_some_and(|at| at <= now);
+            let lag = |index: &usize| self.followers[*index].lag.latency(now);
+            let index = indexes.filter(is_due).max_by_key(lag)?;
+            let known = circumstances(self.followers[index].broker.node);
+            if let Some(removal) = self.judge(index, known, now) {
+                return Some((index, removal));
+            }
+            self.followers[index].spared_until = now.after(REVIEW_AFTER);
         }
     }
 
-    /// Returns the slowest of the followers that have lagged for too long.
-    fn follower_to_remove(&self, now: Monotonic) -> Option<usize> {
-        let indexes = 0..self.followers.len();
-        let is_due = |index: &usize| self.removal_time(*index, now).is_some_and(|at| at <= now);
-        let lag = |index: &usize| self.followers[*index].lag.latency(now);
-        indexes.filter(is_due).max_by_key(lag)
+    /// Returns the reason to remove an overdue follower, unless it may stay.
+    fn judge(&self, index: usize, known: Circumstances, now: Monotonic) -> Option<Removal> {
+        let follower = &self.followers[index];
+        let latency = follower.lag.latency(now);
+        if follower.is_lagging(self.limits.time, known, now) {
+            return Some(Removal::Lagging(latency));
+        }
+        let has_stalled = known.stall.is_some_and(|it| now.since(it.end) < SLOW_FOR);
+        if has_stalled || self.slow_at(index, now).is_none_or(|at| now < at) {
+            None
+        } else if follower.lag.has_hung_disk || known.has_full_disk {
+            Some(Removal::FailedDisk(latency))
+        } else if self.in_sync_count <= self.size_min() || follower.has_backlog(known, now) {
+            None
+        } else {
+            Some(Removal::Slow(latency))
+        }
     }
 
-    /// Returns the time at which a follower is due for removal from the ISR if it makes no
-    /// progress.
-    ///
-    /// A follower that is only slow stays if it is needed for `min.insync.replicas`.
+    /// Returns the time at which a follower is overdue if it makes no progress.
     fn removal_time(&self, index: usize, now: Monotonic) -> Option<Monotonic> {
         let follower = &self.followers[index];
         if !follower.is_in_sync {
             return None;
         }
         let behind_at = follower.lag.behind_at(self.limits.time)?;
+        let due = (self.slow_at(index, now)).map_or(behind_at, |at| at.min(behind_at));
+        Some(due.max(follower.spared_until))
+    }
+
+    /// Returns the time at which a follower has been slow for long enough, unless it is needed for
+    /// `min.insync.replicas`.
+    fn slow_at(&self, index: usize, now: Monotonic) -> Option<Monotonic> {
         if self.in_sync_count <= self.min_isr {
-            return Some(behind_at);
+            return None;
         }
-        let slow_at = follower.lag.slow_at(self.slow_limit(index, now))?;
-        Some(behind_at.min(slow_at))
+        (self.followers[index].lag).slow_at(self.slow_limit(index, now))
     }
 
     /// Returns the latency above which a follower counts as slow. The limit is relative to the
@@ -373,6 +450,24 @@ impl InSyncReplicas {
         }
         let leader = self.leader_lag.latency(now);
         self.relative_limit(index, leader, |it| it.reference_latency(now))
+    }
+
+    /// Returns whether the partition has several followers, and all in the ISR take too long.
+    pub(crate) fn is_slow_for_all(&self, now: Monotonic) -> bool {
+        let mut in_sync = self.followers.iter().filter(|it| it.is_in_sync);
+        let waits =
+            |it: &RemoteReplica| it.lag.is_active(now) && it.lag.latency(now) > self.limits.latency;
+        self.has_successor() && in_sync.all(waits)
+    }
+
+    /// Returns whether another replica can lead, with another follower than this node.
+    pub(crate) fn has_successor(&self) -> bool {
+        self.in_sync_count > 1 && self.followers.iter().filter(|it| it.may_join).count() > 1
+    }
+
+    pub(crate) fn proposed_removal(&self, node: NodeId) -> Option<Removal> {
+        let (removed, removal) = self.pending.as_ref()?.removed?;
+        (removed == node).then_some(removal)
     }
 
     /// Returns the latency of the slowest follower in the ISR, if the leader is writing.
@@ -419,14 +514,11 @@ impl InSyncReplicas {
 #[derive(Clone, Debug)]
 struct PendingProposal {
     proposal: Proposal,
+    removed: Option<(NodeId, Removal)>,
     due: Monotonic,
 }
 
 impl PendingProposal {
-    fn new(proposal: Proposal, now: Monotonic) -> Self {
-        Self { proposal, due: now }
-    }
-
     /// Returns the proposal if it is due, and schedules the next retry.
     fn send(&mut self, now: Monotonic) -> Option<&Proposal> {
         if now < self.due {

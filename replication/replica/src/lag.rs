@@ -18,7 +18,7 @@ pub(crate) const SLOW_FACTOR: u32 = 4;
 
 /// A follower must be slow for this long to be removed, and idle for this long to count as fast
 /// again.
-const SLOW_FOR: Duration = Duration::from_secs(1);
+pub(crate) const SLOW_FOR: Duration = Duration::from_secs(1);
 
 /// A follower whose node reports a hung disk is removed after being slow for this long. It is not
 /// zero, because only a latency above [`LagLimits::latency`] is compared with those of the peers.

@@ -10,6 +10,7 @@ use crate::model::{
     Broker, EpochEnd, EpochStart, Fetch, LeaderMarks, LogMarks, Partition, Proposal, Relation,
 };
 use crate::mutants::{self, Mutant};
+use crate::removal::{Circumstances, Removal};
 
 /// The reason why a fetch is rejected or a replica cannot become leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -253,8 +254,12 @@ impl Leader {
     /// Returns the proposal to send to the controller now, if any.
     ///
     /// Call this after [`Self::fetched`] and [`Self::update_metadata`], and at the
-    /// [`Self::deadline`].
-    pub fn poll(&mut self, now: Monotonic) -> Option<&Proposal> {
+    /// [`Self::deadline`]. `circumstances` is called only for a follower that is overdue.
+    pub fn poll(
+        &mut self,
+        circumstances: &dyn Fn(NodeId) -> Circumstances,
+        now: Monotonic,
+    ) -> Option<&Proposal> {
         if mutants::is_on(Mutant::ProposalForgotten) {
             self.replicas.forget_proposal(now);
             self.advance();
@@ -262,7 +267,12 @@ impl Leader {
         if self.replicas.stop_awaiting(now) {
             self.advance();
         }
-        self.replicas.poll(self.join_offset(), now)
+        self.replicas.poll(self.join_offset(), circumstances, now)
+    }
+
+    /// Returns the reason for which the pending proposal removes a follower, if it does.
+    pub fn proposed_removal(&self, node: NodeId) -> Option<Removal> {
+        self.replicas.proposed_removal(node)
     }
 
     /// Returns the offset that a replica must persist to join the ISR. It must have all committed
@@ -332,6 +342,17 @@ impl Leader {
     /// `None` if there is no such follower or no recent append.
     pub fn follower_latency(&self, now: Monotonic) -> Option<Duration> {
         self.replicas.follower_latency(now)
+    }
+
+    /// Returns whether the leader [has a successor](Self::has_successor), and all followers in the
+    /// ISR take longer than `replica.latency.max.ms`.
+    pub fn is_slow_for_all(&self, now: Monotonic) -> bool {
+        self.replicas.is_slow_for_all(now)
+    }
+
+    /// Returns whether another replica can lead, with another follower than this node.
+    pub fn has_successor(&self) -> bool {
+        self.replicas.has_successor()
     }
 
     /// Returns the replicas to query in order to confirm that there is no newer leader.

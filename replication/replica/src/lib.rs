@@ -49,7 +49,9 @@
 //! response to [`Follower::streamed`]. Each response comes with the offset that it continues.
 //!
 //! **Peers.** A node has one [`PeerMonitor`] for each other broker. It gets the leaders' samples from
-//! [`Leader::take_samples`], and its result goes into the [`Replica`]s of every [`Partition`].
+//! [`Leader::take_samples`], and its result goes into the [`Replica`]s of every [`Partition`]. Its
+//! [`Load`] gets the [`Progress`] of the streams, and goes into the [`Circumstances`] of a removal.
+//! One [`LinkMonitor`] watches the node's own link.
 //!
 //! **Time.** Call `poll` when the `deadline` is reached.
 
@@ -59,11 +61,14 @@ mod isr;
 mod lag;
 mod leader;
 mod linger;
+mod link;
+mod load;
 mod model;
 pub mod mutants;
 mod peers;
 mod recovery;
 mod remote;
+mod removal;
 mod window;
 
 pub use disk::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Peers};
@@ -72,11 +77,14 @@ pub use isr::LeadershipCheck;
 pub use lag::{LagLimits, Sample, join_limit};
 pub use leader::{Acknowledgement, Error, Leader};
 pub use linger::Linger;
+pub use link::{LINK_TEST_SIZE, LinkCondition, LinkMonitor, LinkSample};
+pub use load::{Load, Progress};
 pub use model::{
     Broker, Durability, EpochEnd, EpochStart, Fetch, FetchResponse, LeaderMarks, LogMarks,
     LogPosition, Partition, Proposal, Relation, Replica, TierMarks,
 };
 pub use peers::{PEER_TICK, PeerLatency, PeerMonitor, Probe, UNREACHABLE_AFTER, Work};
 pub use recovery::{Loss, Recovered, Shutdown, check_recovered_log};
+pub use removal::{Circumstances, Removal, Stall, StallWatch};
 pub use types::{BrokerEpoch, PartitionEpoch};
 pub use window::{CatchUpWindow, StreamWindow, Ticket};

@@ -69,5 +69,29 @@ types::mutants! {
         FrameAwaitsReport,
         /// Records that are already on their way are timed from the follower's last report.
         LatencyTimedFromReport,
+        /// The backlog of a saturated cluster counts against the follower that it waits for.
+        BacklogCountsAsSlow,
+        /// A node with much work is never slow, however fast the others are.
+        LoadExcusesSlowNode,
+        /// A follower is compared with the bursts of a node that has just had a backlog too.
+        BurstsCountAsCapacity,
+        /// A follower is compared with a node that has far less work.
+        TrickleCountsAsCapacity,
+        /// A leader with hardly any load takes late followers for a slow link.
+        IdleLinkLosesLeaders,
+        /// A node that waits for a checkpoint is slow, however much its disk writes.
+        CheckpointCountsAsSlow,
+        /// The time that probes wait behind records counts as distance.
+        QueuedProbesCount,
+        /// A partition with one follower compares it with the leader's disk, and condemns its node.
+        LoneFollowerCondemned,
+        /// The last follower leaves the ISR for being slow.
+        LastFollowerRemoved,
+        /// A stall of the leader counts as the latency of its followers.
+        LeaderStallBlamed,
+        /// A node keeps its leaders although its own link is much slower than those of the others.
+        SlowLinkKeepsLeaders,
+        /// A node with a saturated link hands over without a comparison.
+        SaturatedLinkLosesLeaders,
     }
 }

@@ -9,12 +9,14 @@ use std::time::Duration;
 use types::Monotonic;
 
 use crate::lag::{Sample, join_limit};
+use crate::load::{Load, Progress};
+use crate::mutants::{self, Mutant};
 
 /// The interval between calls of [`PeerMonitor::tick`].
 pub const PEER_TICK: Duration = Duration::from_millis(250);
 
 /// A tick that comes this late shows that this node has stalled, for which no other is to blame.
-const TICK_DELAY_MAX: Duration = Duration::from_millis(150);
+pub(crate) const TICK_DELAY_MAX: Duration = Duration::from_millis(150);
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -47,13 +49,17 @@ pub struct PeerLatency {
     pub lasting: Duration,
     /// The latest latency, or a lasting one whose good period has not ended. It can keep a replica out.
     pub recent: Duration,
+    /// Whether the node does not respond at all.
+    pub is_unreachable: bool,
 }
 
 impl PeerLatency {
     /// Returns whether the leaders must learn of this value if they have `known`.
     pub fn differs_from(self, known: Self) -> bool {
         let differs = |new: Duration, old: Duration| new.abs_diff(old) > new.max(old) / 20;
-        differs(self.lasting, known.lasting) || differs(self.recent, known.recent)
+        differs(self.lasting, known.lasting)
+            || differs(self.recent, known.recent)
+            || self.is_unreachable != known.is_unreachable
     }
 
     /// Rounds the values up to `floor` down to zero.
@@ -63,6 +69,7 @@ impl PeerLatency {
         Self {
             lasting: round(self.lasting),
             recent: round(self.recent),
+            ..self
         }
     }
 }
@@ -76,6 +83,7 @@ pub struct Work {
     slow: Option<(Duration, Monotonic)>,
     /// Whether the node's latency keeps it out of an ISR.
     pub is_barred: bool,
+    pub progress: Progress,
 }
 
 impl Work {
@@ -94,6 +102,7 @@ impl Work {
         self.has_fast |= other.has_fast;
         self.has_behind |= other.has_behind;
         self.is_barred |= other.is_barred;
+        self.progress.merge(other.progress);
         if let Some((latency, began)) = other.slow {
             self.add(Sample::Slow { latency, began });
         }
@@ -117,6 +126,7 @@ struct Streak {
 /// One node's measure of another.
 #[derive(Debug)]
 pub struct PeerMonitor {
+    pub load: Load,
     /// `replica.latency.max.ms`.
     latency_max: Duration,
     ticked_at: Monotonic,
@@ -133,6 +143,8 @@ pub struct PeerMonitor {
     silence: Duration,
     /// The start and the round-trip time of the latest probes.
     probes: VecDeque<(Monotonic, Duration)>,
+    /// The round-trip time of the last large probe, with any queue.
+    large_probe: Duration,
     streak: Option<Streak>,
     fast_at: Option<Monotonic>,
     /// The lasting latency of the samples, and the last evidence for it.
@@ -148,6 +160,7 @@ pub struct PeerMonitor {
 impl PeerMonitor {
     pub fn new(latency_max: Duration, now: Monotonic) -> Self {
         Self {
+            load: Load::default(),
             latency_max,
             ticked_at: now,
             stalled_until: Monotonic::ZERO,
@@ -157,6 +170,7 @@ impl PeerMonitor {
             is_large: false,
             silence: Duration::ZERO,
             probes: VecDeque::new(),
+            large_probe: Duration::ZERO,
             streak: None,
             fast_at: None,
             work: (Duration::ZERO, now),
@@ -185,6 +199,10 @@ impl PeerMonitor {
         if self.probing.is_some() || self.has_failed {
             self.silence += step.min(PEER_TICK);
         }
+        let mut progress = work.progress;
+        // After a stall of this node, the confirmations of all others are late.
+        progress.has_backlog &= now.since(self.stalled_until) >= SLOW_FOR;
+        self.load.add(progress, now);
         self.observe(work, now);
         self.hold_peak(now);
         // The monitors of all peers share the clock, so they probe at the same time with the same
@@ -214,7 +232,16 @@ impl PeerMonitor {
         if sent < self.stalled_until || now.since(self.ticked_at) > PEER_TICK + TICK_DELAY_MAX {
             return;
         }
-        self.probes.push_back((sent, now.since(sent)));
+        let mut time = now.since(sent);
+        if self.is_large {
+            self.large_probe = time;
+        }
+        // A probe waits in the same queues as the records, so a backlog must not add to the distance.
+        let may_be_queued = self.load.is_busy(now) && !mutants::is_on(Mutant::QueuedProbesCount);
+        if may_be_queued && self.probes.len() > 1 {
+            time = time.min(self.link());
+        }
+        self.probes.push_back((sent, time));
         while self.probes.len() > 2 && now.since(self.probes[1].0) >= LINK_WINDOW {
             self.probes.pop_front();
         }
@@ -224,6 +251,8 @@ impl PeerMonitor {
         if work.has_fast {
             (self.streak, self.fast_at) = (None, Some(now));
             self.work.0 = Duration::ZERO;
+        } else if self.load.is_busy(now) {
+            self.streak = None;
         } else if let Some((latency, began)) = work.slow {
             let earlier = self.streak.filter(|it| now.since(it.last) < STREAK_GAP_MAX);
             let streak = Streak {
@@ -282,6 +311,12 @@ impl PeerMonitor {
         least.filter(|_| self.probes.len() > 1).unwrap_or_default()
     }
 
+    /// Returns the round-trip time of the last large probe, or the time without a response if that
+    /// is longer.
+    pub fn large_probe(&self) -> Duration {
+        self.large_probe.max(self.silence.saturating_sub(PEER_TICK))
+    }
+
     pub fn is_unreachable(&self) -> bool {
         self.silence >= UNREACHABLE_AFTER
     }
@@ -301,6 +336,7 @@ impl PeerMonitor {
         PeerLatency {
             lasting,
             recent: lasting.max(latest).max(self.peak.0),
+            is_unreachable: self.is_unreachable(),
         }
     }
 }

@@ -8,6 +8,11 @@ use crate::lag::{Lag, Sample, join_limit};
 use crate::model::{Broker, Fetch, Replica};
 use crate::mutants::{self, Mutant};
 use crate::peers::PeerLatency;
+use crate::removal::Circumstances;
+
+/// A backlog of its node explains no more than this time without any progress of a replica, which
+/// may be stuck in one log or one data directory.
+const BUSY_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// What the latency of a follower's node means for its place in the ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +52,10 @@ pub(crate) struct RemoteReplica {
     /// alive.
     pub(crate) reported: Option<Reported>,
     pub(crate) lag: Lag,
+    /// The last time that the persisted end advanced.
+    advanced_at: Monotonic,
+    /// An overdue follower that was allowed to stay is not judged again before this time.
+    pub(crate) spared_until: Monotonic,
     /// The high watermark waits until this time for a follower that keeps up but is not in the ISR
     /// yet. Under steady load it would otherwise stay one round trip behind the high watermark, and
     /// never join.
@@ -67,6 +76,8 @@ impl RemoteReplica {
             sample: None,
             reported: None,
             lag: Lag::new(log_end, now),
+            advanced_at: now,
+            spared_until: now,
             awaited_until: None,
         }
     }
@@ -117,7 +128,11 @@ impl RemoteReplica {
             log_start: fetch.log_start,
             at: now,
         };
-        if self.reported.replace(reported).is_none() {
+        let previous = self.reported.replace(reported);
+        if previous.is_none_or(|it| it.persisted_end < persisted_end) {
+            self.advanced_at = now;
+        }
+        if previous.is_none() {
             self.lag.reset(persisted_end, log_end, now);
         } else {
             let keeps_up = self.measure(persisted_end, log_end, slow, now);
@@ -161,10 +176,30 @@ impl RemoteReplica {
         self.sample = self.lag.timed_append().map(|it| slow_sample(it, now));
     }
 
-    /// Returns the latency with which other replicas are compared.
-    pub(crate) fn reference_latency(&self, now: Monotonic) -> Duration {
-        let own = self.is_in_sync.then(|| self.lag.latency(now));
-        own.unwrap_or_default().max(self.node_latency.recent)
+    /// Returns the latency with which other replicas are compared. Outside the ISR, only the latency
+    /// of its node says anything, and only if that is known.
+    pub(crate) fn reference_latency(&self, now: Monotonic) -> Option<Duration> {
+        let node = self.node_latency.recent;
+        if self.is_in_sync {
+            Some(self.lag.latency(now).max(node))
+        } else {
+            (!node.is_zero()).then_some(node)
+        }
+    }
+
+    /// Returns whether the follower has lagged for `time`, not counting a stall of the leader.
+    pub(crate) fn is_lagging(&self, time: Duration, known: Circumstances, now: Monotonic) -> bool {
+        let Some(began) = self.lag.behind_at(Duration::ZERO) else {
+            return false;
+        };
+        let stalled = (known.stall).map_or_default(|it| it.end.since(it.start.max(began)));
+        now.since(began).saturating_sub(stalled) >= time
+    }
+
+    /// Returns whether a backlog explains the follower's latency.
+    pub(crate) fn has_backlog(&self, known: Circumstances, now: Monotonic) -> bool {
+        let began = self.lag.behind_at(Duration::ZERO).unwrap_or(now);
+        known.is_busy && now.since(self.advanced_at.max(began)) < BUSY_SILENCE_MAX
     }
 }
 

@@ -7,10 +7,15 @@ use std::time::Duration;
 
 use types::{ByteCount, Monotonic, Offset};
 
+use crate::load::Progress;
 use crate::mutants::{self, Mutant};
 
-/// Small responses share an entry, so a window has about this many.
+/// Small responses share an entry, so a window has at most twice this many.
 const FLIGHTS_MAX: u64 = 64;
+
+/// An entry is released as a whole, so it stops growing at this age while there are few. A follower
+/// with a backlog would otherwise show no progress.
+const FLIGHT_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// The least that is left of a window after its follower has dropped records.
 const REDUCED_SIZE_MIN: ByteCount = ByteCount::kib(256);
@@ -55,6 +60,7 @@ pub struct StreamWindow {
 struct Flight {
     end: Offset,
     size: u64,
+    sent_at: Monotonic,
     ticket: Option<Ticket>,
 }
 
@@ -112,27 +118,49 @@ impl StreamWindow {
     }
 
     /// Records a response up to `end`, whose read began when the log ended at `log_end`.
-    pub fn sent(&mut self, end: Offset, size: ByteCount, log_end: Offset, ticket: Option<Ticket>) {
+    pub fn sent(
+        &mut self,
+        end: Offset,
+        size: ByteCount,
+        log_end: Offset,
+        ticket: Option<Ticket>,
+        now: Monotonic,
+    ) {
         if end >= log_end {
             self.behind = None;
         }
         let size = size.0;
         self.in_flight += size;
+        let has_many = ByteCount::from(self.flights.len()).0 >= FLIGHTS_MAX;
         match self.flights.back_mut() {
             Some(last)
-                if last.ticket.or(ticket).is_none() && last.size < self.size / FLIGHTS_MAX =>
+                if last.ticket.or(ticket).is_none()
+                    && last.size < self.size / FLIGHTS_MAX
+                    && (has_many || now.since(last.sent_at) < FLIGHT_AGE_MAX) =>
             {
                 last.end = end;
                 last.size += size;
             }
-            _ => self.flights.push_back(Flight { end, size, ticket }),
+            _ => self.flights.push_back(Flight {
+                end,
+                size,
+                sent_at: now,
+                ticket,
+            }),
         }
     }
 
-    /// Records the follower's persisted end, and returns the latest ticket that it covers.
-    pub fn persisted(&mut self, end: Offset) -> Option<Ticket> {
+    /// Records the follower's persisted end, also in the `progress` of its node. Returns the latest
+    /// ticket that it covers.
+    pub fn persisted(
+        &mut self,
+        end: Offset,
+        progress: &mut Progress,
+        now: Monotonic,
+    ) -> Option<Ticket> {
         let mut latest = None;
         while let Some(flight) = self.flights.front().filter(|it| it.end <= end) {
+            progress.confirm(ByteCount(flight.size), flight.sent_at, now);
             self.in_flight -= flight.size;
             self.size = (self.size + flight.size / RECOVERY_DIVISOR).min(self.size_max);
             latest = flight.ticket.or(latest);

@@ -10,9 +10,10 @@ use wire::messages::{
     produce,
 };
 
+use crate::support::admin::{get, sample};
 use crate::support::nodes::Nodes;
 use crate::support::requests::{fetch_request, produce_request};
-use crate::support::{Caller, equal, wait_for};
+use crate::support::{Caller, Port, equal, wait_for};
 
 /// Starts three nodes in separate racks, and creates topic `t` with these replicas.
 pub(crate) fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
@@ -251,6 +252,33 @@ fn a_consumer_is_sent_to_the_replica_in_its_rack_while_that_is_in_sync() {
     // This is acknowledged once the ISR has shrunk to the leader.
     assert_eq!(code(&caller(&nodes, 1).call(&record(-1, 30_000), 9)), None);
     assert_eq!(read(&nodes, 1, "rack-2").preferred_read_replica, -1);
+}
+
+#[test]
+fn the_leader_logs_and_counts_each_change_of_the_isr_with_its_reason() {
+    let mut nodes = Nodes::reserve("replicas-changes", 3);
+    let admin = Port::reserve();
+    let patient = || "broker.session.timeout.ms=60000".to_owned();
+    nodes.spawn(1, &[patient(), format!("admin.listen={}", admin.address())]);
+    (2..=3).for_each(|id| nodes.spawn(id, &[patient()]));
+    (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
+    nodes.await_health();
+    create(&nodes, "t", &[1, 2, 3]);
+    nodes.stop(3);
+    let left = nodes.await_log(1, "its node is shutting down");
+    assert!(left.contains("has left the ISR") && left.contains("replica=3"), "{left}");
+    nodes.spawn(3, &[patient()]);
+    let joined = nodes.await_log(1, "has joined the ISR");
+    assert!(joined.contains("caught_up"), "{joined}");
+    // The leader makes this change, and the controller has made the first.
+    nodes.signal(3, "-STOP");
+    assert_eq!(code(&caller(&nodes, 1).call(&record(-1, 60_000), 9)), None);
+    let left = nodes.await_log(1, "has left the ISR");
+    assert!(left.contains("slow") || left.contains("unreachable"), "{left}");
+    let (_, page) = get(admin.address(), "/metrics");
+    assert!(sample(&page, "riverrun_isr_shrinks_total{reason=\"shutdown\"}") >= 1.0);
+    assert!(sample(&page, "riverrun_isr_expands_total") >= 1.0);
+    nodes.signal(3, "-CONT");
 }
 
 #[test]

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::{PEER_TICK, PeerLatency, PeerMonitor, UNREACHABLE_AFTER, Work, join_limit};
+use replica::{
+    LINK_TEST_SIZE, LinkCondition, LinkMonitor, LinkSample, Load, PEER_TICK, PeerLatency,
+    PeerMonitor, UNREACHABLE_AFTER, Work, join_limit,
+};
 use runtime::{Queue, Task};
-use types::{Monotonic, NodeId};
+use types::{ByteCount, Monotonic, NodeId};
 use wire::cluster::calls::{Heartbeat, Probe, SlowPeer};
 
 use super::driver::ControllerDriver;
@@ -17,8 +20,10 @@ use crate::mutants::{Mutant, is_on};
 use crate::rpc::{CallError, Dialer, RpcClient};
 use crate::shard::NodeHealth;
 
-/// The padding of a large probe, which exceeds a jumbo frame.
-static PADDING: [u8; 10 * 1024] = [0; 10 * 1024];
+/// The size of a large probe, which exceeds a jumbo frame.
+const LARGE_PROBE_SIZE: usize = 10 * 1024;
+
+static PADDING: [u8; LARGE_PROBE_SIZE] = [0; LARGE_PROBE_SIZE];
 
 /// A peer counts as barred for this long after a shard has said so, because the ticks of the two
 /// are not aligned.
@@ -36,6 +41,8 @@ pub(super) struct Probes {
     health: Arc<NodeHealth>,
     latency_max: Duration,
     peers: RefCell<BTreeMap<NodeId, Peer>>,
+    link: Rc<RefCell<LinkMonitor>>,
+    link_test: RefCell<Option<Task<()>>>,
 }
 
 impl Probes {
@@ -45,6 +52,8 @@ impl Probes {
             health,
             latency_max,
             peers: RefCell::default(),
+            link: Rc::default(),
+            link_test: RefCell::default(),
         }
     }
 
@@ -62,13 +71,53 @@ impl Probes {
             let (work, mut peers) = (self.health.take_peer_work(), self.peers.borrow_mut());
             peers.retain(|node, _| brokers.contains_key(node));
             let others = brokers.iter().filter(|it| *it.0 != own);
+            let mut link = LinkSample::default();
             for (&node, &is_active) in others.filter(|_| brokers.contains_key(&own)) {
                 let peer = peers.entry(node).or_insert_with(|| self.new_peer());
                 let work = work.get(&node).copied().unwrap_or_default();
                 self.tick(node, peer, is_active.then_some(work));
+                if is_active {
+                    link.add(peer.monitor.borrow().large_probe(), work.progress);
+                }
             }
+            self.compare_loads(&peers);
             self.publish(&peers);
+            let active = peers.keys().filter(|it| brokers[*it]);
+            self.watch_link(link, active.copied());
         }
+    }
+
+    /// The leaders look at the result only for an overdue follower, so a change visits no partition.
+    fn compare_loads(&self, peers: &BTreeMap<NodeId, Peer>) {
+        let mut monitors: Vec<_> = peers.values().map(|it| it.monitor.borrow_mut()).collect();
+        let mut loads: Vec<&mut Load> = monitors.iter_mut().map(|it| &mut it.load).collect();
+        let now = runtime::now();
+        Load::compare(&mut loads, now);
+        let busy = peers.keys().zip(loads).filter(|it| it.1.is_busy(now));
+        self.health.set_busy_peers(busy.map(|it| *it.0).collect());
+    }
+
+    fn watch_link(&self, mut sample: LinkSample, mut active: impl Iterator<Item = NodeId>) {
+        sample.has_waiting_followers = self.health.take_waiting_followers();
+        sample.consumed = self.health.take_consumed();
+        let now = runtime::now();
+        let is_test_due = self.link.borrow_mut().tick(sample, now);
+        if is_test_due && let Some((from, to)) = active.next().zip(active.next()) {
+            let (dialer, link) = (Rc::clone(self.calls.dialer()), Rc::clone(&self.link));
+            let test = runtime::spawn(Queue::Latency, async move {
+                if let Some(time) = request_test(dialer, from, to).await {
+                    link.borrow_mut().tested(time);
+                }
+            });
+            self.link_test.replace(Some(test));
+        }
+        let condition = self.link.borrow().condition(now);
+        if condition == LinkCondition::Slow && self.health.link() != condition {
+            tracing::warn!(
+                "handing over: this node's link is too slow for its followers, and theirs is much faster"
+            );
+        }
+        self.health.set_link(condition);
     }
 
     fn new_peer(&self) -> Peer {
@@ -97,8 +146,12 @@ impl Probes {
             let is_large = due.is_large && !is_on(Mutant::ProbesStaySmall);
             let (calls, monitor) = (Rc::clone(&self.calls), Rc::clone(&peer.monitor));
             peer.probe = Some(runtime::spawn(Queue::Latency, async move {
-                let sent = probe(&calls, node, is_large).await;
-                monitor.borrow_mut().probed(sent, runtime::now());
+                let response = probe(&calls, node, is_large).await;
+                let (mut monitor, now) = (monitor.borrow_mut(), runtime::now());
+                monitor.probed(response.map(|it| it.0), now);
+                if let Some((_, written)) = response {
+                    monitor.load.set_written(written, now);
+                }
             }));
         }
     }
@@ -141,13 +194,45 @@ impl Probes {
     }
 }
 
-/// Returns the time at which the probe was sent, if it has had a response.
-async fn probe(calls: &RpcClient, node: NodeId, is_large: bool) -> Option<Monotonic> {
+/// Returns the time at which the probe was sent and the bytes that the node has written to its disks,
+/// if it has had a response.
+async fn probe(calls: &RpcClient, node: NodeId, is_large: bool) -> Option<(Monotonic, ByteCount)> {
     calls.caller(node).await.ok()?;
-    let padding = Bytes::from_static(if is_large { &PADDING } else { &[] });
+    let request = Probe {
+        padding: Bytes::from_static(if is_large { &PADDING } else { &[] }),
+        ..Probe::default()
+    };
     let sent = runtime::now();
-    let response = calls
-        .call(node, &Probe { padding }, UNREACHABLE_AFTER)
-        .await;
-    matches!(response, Ok(_) | Err(CallError::Refused { .. })).then_some(sent)
+    let written = match calls.call(node, &request, UNREACHABLE_AFTER).await {
+        Ok(response) => u64::try_from(response.written_bytes).unwrap_or(0),
+        Err(CallError::Refused { .. }) => 0,
+        Err(_) => return None,
+    };
+    Some((sent, ByteCount(written)))
+}
+
+/// Asks one broker to test its link to another. The call has its own connection, so that it delays
+/// no probe.
+async fn request_test(dialer: Rc<Dialer>, from: NodeId, to: NodeId) -> Option<Duration> {
+    let request = Probe {
+        test_targets: vec![to.0],
+        ..Probe::default()
+    };
+    let calls = RpcClient::new(dialer);
+    let response = calls.call(from, &request, 3 * UNREACHABLE_AFTER).await;
+    let time_us = u64::try_from(response.ok()?.test_time_us).ok()?;
+    (time_us > 0).then(|| Duration::from_micros(time_us))
+}
+
+/// Returns the time that it takes to send [`LINK_TEST_SIZE`] to a broker.
+pub(super) async fn test_link(dialer: &Rc<Dialer>, node: NodeId) -> Option<Duration> {
+    let calls = RpcClient::new(Rc::clone(dialer));
+    calls.caller(node).await.ok()?;
+    let request = Probe {
+        padding: vec![0; LINK_TEST_SIZE].into(),
+        ..Probe::default()
+    };
+    let sent = runtime::now();
+    calls.call(node, &request, UNREACHABLE_AFTER).await.ok()?;
+    Some(runtime::now().since(sent))
 }

@@ -14,7 +14,8 @@ use wire::cluster::calls::{self, CallRejection, Forward};
 
 use super::active::ActiveController;
 use super::error::ControlError;
-use super::rpc_service::{NodeService, RpcHandler, Served};
+use super::probes::test_link;
+use super::rpc_service::{NodeService, PeerBackend, RpcHandler, Served};
 use crate::api::{is_read_only, partition_id};
 use crate::causes::with_causes;
 
@@ -160,8 +161,18 @@ impl RpcHandler for calls::Heartbeat {
 }
 
 impl RpcHandler for calls::Probe {
-    async fn serve(self, _service: &NodeService, _from: NodeId) -> Served<Self> {
-        Ok(Self::default())
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
+        let written = service.backend().map_or_default(PeerBackend::written);
+        let mut response = Self {
+            written_bytes: written.0.cast_signed(),
+            ..Self::default()
+        };
+        if let Some(&target) = self.test_targets.first()
+            && let Some(time) = Box::pin(test_link(service.dialer(), NodeId(target))).await
+        {
+            response.test_time_us = i64::try_from(time.as_micros()).unwrap_or(i64::MAX).max(1);
+        }
+        Ok(response)
     }
 }
 

@@ -9,7 +9,7 @@ use controller::Image;
 use peer::Identity;
 use runtime::Chunk;
 use types::name::host_and_port;
-use types::{BrokerEpoch, LeaderEpoch, NodeId, TopicPartition, VoterId};
+use types::{BrokerEpoch, ByteCount, LeaderEpoch, NodeId, TopicPartition, VoterId};
 use wire::Malformed;
 use wire::cluster::calls::{
     self, CallRejection, Forward, Forwarded, NodeCall, encode_response, kind_of,
@@ -38,6 +38,9 @@ pub(crate) trait PeerBackend {
         &self,
         request: calls::ReadBatches,
     ) -> BackendFuture<Result<calls::FoundBatches, String>>;
+
+    /// Returns the bytes that this node has written to its disks since its start.
+    fn written(&self) -> ByteCount;
 
     /// Returns the latest leader epoch of a partition that this node knows of.
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch>;
@@ -105,6 +108,10 @@ impl NodeService {
     /// Starts serving the RPCs that need partitions or request handlers. Panics if called twice.
     pub(crate) fn set_backend(&self, backend: Box<dyn PeerBackend>) {
         assert!(self.backend.set(backend).is_ok(), "a node starts once");
+    }
+
+    pub(super) fn dialer(&self) -> &Rc<Dialer> {
+        &self.dialer
     }
 
     pub(crate) fn active(&self) -> Result<&Rc<ActiveController>, CallRejection> {

@@ -18,7 +18,7 @@ pub(crate) use process::PROCESS_METRICS;
 pub(crate) use process::{write_disk_metrics, write_omissions, write_process_metrics};
 pub use report::ShardReport;
 pub(crate) use report::{
-    ClusterReport, GroupCounts, LedCounts, MemoryReport, NodeReport, PartitionFault,
+    ClusterReport, GroupCounts, IsrCounts, LedCounts, MemoryReport, NodeReport, PartitionFault,
     PartitionReport, PoolReport, RejectionReport, ReplicaCounts, Reports, ShareReport, TierReport,
     TieringReport,
 };

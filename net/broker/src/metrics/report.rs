@@ -54,6 +54,14 @@ pub struct ShardReport {
     pub(crate) mirror_lags: Vec<(TopicId, Option<Duration>)>,
     /// The number of leader changes of replicated partitions that have a replica on this shard.
     pub(crate) leader_changes: u64,
+    pub(crate) isr: IsrCounts,
+}
+
+/// The replicas that have left an ISR, by their reason, and those that have joined one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IsrCounts {
+    pub(crate) shrinks: BTreeMap<&'static str, u64>,
+    pub(crate) expands: u64,
 }
 
 /// Reports of more partitions than this are freed on a helper thread.

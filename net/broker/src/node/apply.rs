@@ -21,7 +21,7 @@ use types::{NodeId, TopicId, TopicPartition};
 use super::services::Services;
 use super::{config_warnings, settings};
 use crate::partition::Partition;
-use crate::replication::announce_offline;
+use crate::replication::{IsrChanges, announce_offline};
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
 use crate::transactions::start_sweeping;
 
@@ -40,7 +40,7 @@ pub(super) fn apply_change(
     if let Some(image) = &change.image {
         applier.restore(image.clone());
     }
-    applier.apply(&change.records);
+    applier.apply(&change.records, change.leader);
     config_warnings::log(shard, &change.records);
     shard.on_metadata_applied(change.leader);
     let remainder = applier.remainder.take();
@@ -171,7 +171,8 @@ impl<'a> Applier<'a> {
         coordinators.catalog_changed(&CatalogChange::Everything);
     }
 
-    fn apply(&self, records: &[Record]) {
+    fn apply(&self, records: &[Record], controller: Option<NodeId>) {
+        let mut isr_changes = IsrChanges::default();
         let mut reshaped = BTreeSet::new();
         let mut touched = Touched::default();
         let mut deleted = Vec::new();
@@ -185,9 +186,11 @@ impl<'a> Applier<'a> {
                 }));
             }
             reshaped.extend(reshaped_topic(&self.shard.image(), record));
+            isr_changes.add(self.shard, record, controller);
             let applied = self.shard.shared_image().borrow_mut().apply(record);
             applied.expect("the controller applied the same record to the same image");
         }
+        isr_changes.report(self.shard, &self.services.replicas);
         self.reconcile(touched, deleted);
         start_sweeping(&self.services.transactions);
         // ACLs decide which topics a group's pattern matches.

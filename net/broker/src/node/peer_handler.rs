@@ -60,6 +60,10 @@ impl PeerBackend for PeerHandler {
         Box::pin(async move { execute_forwarded(&worker?, request, local, origin).await })
     }
 
+    fn written(&self) -> ByteCount {
+        (self.worker.upgrade()).map_or_default(|it| it.shard.health().written())
+    }
+
     fn read_batches(
         &self,
         request: calls::ReadBatches,

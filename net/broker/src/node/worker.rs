@@ -372,6 +372,7 @@ impl Worker {
             mirror_lags,
             mesh_requests: self.mesh_requests.get(),
             leader_changes: self.services.replicas.leader_changes(),
+            isr: self.services.replicas.isr_counts(),
         }
     }
 

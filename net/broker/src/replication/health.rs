@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use controller::image;
 use controller::request::Resignation;
-use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample};
+use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Leader, LinkCondition};
 use runtime::{Queue, TaskGroup, race};
 use storage::{ShardStore, StoreMetrics};
 use types::{ByteCount, Monotonic, NodeId, Offset, TopicPartition};
@@ -243,7 +243,40 @@ pub(crate) async fn hand_over_gap(replicas: &Rc<Replicas>, id: TopicPartition, f
 /// Reacts to lost contact with the controller or with followers. Never returns.
 pub(crate) async fn watch_contact(shard: Rc<Shard>, replicas: Rc<Replicas>) {
     let contact = watch_controller_contact(&shard, &replicas);
-    race(contact, watch_followers(&shard, &replicas)).await;
+    let followers = race(
+        watch_followers(&shard, &replicas),
+        watch_link(&shard, &replicas),
+    );
+    race(contact, followers).await;
+}
+
+/// Hands over while this node's own link is too slow, and collects the evidence for that.
+async fn watch_link(shard: &Shard, replicas: &Rc<Replicas>) {
+    let mut consumed: Option<u64> = None;
+    loop {
+        runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
+        // A node with a fast link to any other visits no partition.
+        if shard.health().link() == LinkCondition::Healthy {
+            consumed = None;
+            continue;
+        }
+        let partitions = shard.partitions().into_iter();
+        let total: u64 = partitions.map(|it| it.traffic().sent.0).sum();
+        if let Some(earlier) = consumed.replace(total) {
+            let size = ByteCount(total.saturating_sub(earlier));
+            shard.health().add_consumed(size);
+        }
+        let waiting = replicas.led(|it| it.is_slow_for_all(runtime::now())).await;
+        if !waiting.is_empty() {
+            shard.health().report_waiting_followers();
+        }
+        if shard.health().link() == LinkCondition::Slow {
+            let movable = replicas.led(Leader::has_successor).await;
+            if !movable.is_empty() {
+                hand_over(Rc::clone(replicas), movable).await;
+            }
+        }
+    }
 }
 
 /// Hands over the partitions whose followers cannot reach this node. The controller does that
@@ -291,7 +324,9 @@ async fn watch_controller_contact(shard: &Shard, replicas: &Replicas) {
     let interval = (timeout / 8).clamp(CONTACT_CHECK_INTERVAL_MIN, CONTACT_CHECK_INTERVAL_MAX);
     let (mut was_doubtful, mut was_refusing) = (false, false);
     loop {
+        (replicas.stalls.borrow_mut()).timer_set(interval, runtime::now());
         runtime::sleep(interval).await;
+        replicas.stalls.borrow_mut().timer_fired(runtime::now());
         replicas.check_peers(&health, timeout).await;
         let contact = health.contact();
         let is_doubtful = contact.is_doubtful(timeout) || replicas.awaits_handover();

@@ -3,10 +3,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::{CatchUpWindow, EpochEnd, Fetch, FetchResponse, LeaderMarks, Linger, Relation};
+use replica::{
+    CatchUpWindow, EpochEnd, Fetch, FetchResponse, LeaderMarks, Linger, Progress, Relation,
+};
 use runtime::{Chunk, Permit, Watch};
 use types::{
     ByteCount, Incarnation, LeaderEpoch, Monotonic, NodeId, Offset, ShardId, TopicPartition,
@@ -211,11 +214,14 @@ pub(super) struct Mailbox {
     /// The window of each stream, or `None` if the follower's release has no streams.
     pub(super) window: Option<ByteCount>,
     pub(super) catch_up: Watch<CatchUpWindow>,
+    /// The progress of the follower's node, which its connections to this shard share.
+    pub(super) progress: Rc<RefCell<Progress>>,
 }
 
 impl Mailbox {
-    pub(super) fn new(window: Option<ByteCount>) -> Self {
+    pub(super) fn new(window: Option<ByteCount>, progress: Rc<RefCell<Progress>>) -> Self {
         Self {
+            progress,
             ready: RefCell::default(),
             committed: RefCell::default(),
             timer: SendTimer::new(),
@@ -296,7 +302,7 @@ mod tests {
     #[test]
     fn high_watermarks_are_due_a_delay_after_the_oldest_of_their_responses() {
         let at = |ms| Monotonic::from_start(Duration::from_millis(ms));
-        let mailbox = Mailbox::new(None);
+        let mailbox = Mailbox::new(None, Rc::default());
         for (partition, sent_ms, due_ms) in [(0, 20, 25), (1, 22, 25), (2, 10, 15)] {
             let id = TopicPartition {
                 topic: TopicId([1; 16]),

@@ -1,5 +1,6 @@
 //! Metrics of partition leadership and the ISR.
 
+use super::isr_log::Departure;
 use crate::metrics::{Exposition, ShardReport, by_shard, families};
 
 families! {
@@ -14,6 +15,11 @@ families! {
     UNDER_MIN_IN_SYNC = "riverrun_partitions_under_min_in_sync", Gauge, ["shard"], "is above 0";
     /// Leader changes of replicated partitions that have a replica on this node.
     LEADER_CHANGES = "riverrun_leader_changes_total", Counter, ["shard"], "keeps increasing";
+    /// Replicas that have left an ISR. The partition's leader counts them, or the controller if it
+    /// has none. The `reason` is also in the log.
+    ISR_SHRINKS = "riverrun_isr_shrinks_total", Counter, ["reason"], "keeps increasing";
+    /// Replicas that have joined the ISR of a partition that this node leads.
+    ISR_EXPANDS = "riverrun_isr_expands_total", Counter, [], "";
 }
 
 pub(crate) fn write_replication_metrics(page: &mut Exposition, reports: &[ShardReport]) {
@@ -23,4 +29,11 @@ pub(crate) fn write_replication_metrics(page: &mut Exposition, reports: &[ShardR
     });
     by_shard(page, &UNDER_MIN_IN_SYNC, reports, |it| it.led.under_min_isr);
     by_shard(page, &LEADER_CHANGES, reports, |it| it.leader_changes);
+    let mut shrinks = page.family(&ISR_SHRINKS);
+    for reason in Departure::ALL.map(Departure::name) {
+        let counts = reports.iter().filter_map(|it| it.isr.shrinks.get(reason));
+        shrinks.add(&[reason], counts.sum::<u64>());
+    }
+    let expands: u64 = reports.iter().map(|it| it.isr.expands).sum();
+    page.family(&ISR_EXPANDS).add(&[], expands);
 }

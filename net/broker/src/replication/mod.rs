@@ -18,6 +18,7 @@ mod detours;
 mod fetcher;
 mod health;
 mod isr;
+mod isr_log;
 mod messages;
 mod metrics;
 mod reconnect;
@@ -33,6 +34,7 @@ pub(crate) use connections::FollowerConnections;
 pub(crate) use detours::run_detours;
 pub(crate) use health::{hand_over, hand_over_gap, watch_contact, watch_disk};
 pub(crate) use isr::{announce_offline, start_replication, still_leads, still_leads_eventually};
+pub(crate) use isr_log::IsrChanges;
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;
 pub(crate) use metrics::write_replication_metrics;

@@ -27,8 +27,8 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::{self, Reassignment, ReplicaState};
 use replica::{
-    Broker, Fetch, FetchResponse, FetchTimeouts, Follower, LagLimits, Leader, LeaderMarks,
-    LogMarks, PeerLatency, Peers, Proposal, Relation, Sample, Step, TierMarks,
+    Broker, Circumstances, Fetch, FetchResponse, FetchTimeouts, Follower, LagLimits, Leader,
+    LeaderMarks, LogMarks, PeerLatency, Peers, Proposal, Relation, Sample, Step, TierMarks,
 };
 use runtime::{Queue, TaskGroup, Watch};
 use storage::{Log, RefetchNote};
@@ -80,6 +80,8 @@ pub(super) trait ReplicaHost {
     fn set_watched(&self, id: TopicPartition, is_watched: bool);
 
     fn latency_of(&self, node: NodeId) -> PeerLatency;
+
+    fn circumstances_of(&self, node: NodeId) -> Circumstances;
 
     fn add_sample(&self, node: NodeId, sample: Sample);
 
@@ -461,7 +463,7 @@ impl ReplicaDriver {
             Machine::Waiting => None,
             Machine::Leader(leader) => {
                 leader.update_log(self.marks(), now);
-                if let Some(proposal) = leader.poll(now) {
+                if let Some(proposal) = leader.poll(&|node| host.circumstances_of(node), now) {
                     host.propose(id, proposal);
                 }
                 leader.take_samples(|node, sample| host.add_sample(node, sample));

@@ -9,8 +9,8 @@ use std::time::Duration;
 use config::Pool;
 use controller::Image;
 use replica::{
-    Broker, Fetch, FetchResponse, LagLimits, LeadershipCheck, PeerLatency, Peers, Proposal, Sample,
-    Work,
+    Broker, Circumstances, Fetch, FetchResponse, LagLimits, Leader, LeadershipCheck, PeerLatency,
+    Peers, Progress, Proposal, Removal, Sample, StallWatch, Work,
 };
 use runtime::{LocalQueue, Queue, TaskGroup, Watch, race};
 use storage::{RefetchNote, ShardStore};
@@ -23,6 +23,7 @@ use super::messages::{Detour, FetchRequest, Mailbox};
 use super::replica::{ReplicaDriver, ReplicaHost};
 use super::throttle::{Rates, Throttle, ThrottleSchedule};
 use crate::controller::ControllerClient;
+use crate::metrics::IsrCounts;
 use crate::mutants::{Mutant, is_on};
 use crate::partition::Partition;
 use crate::repair::{Downloads, watch_note};
@@ -69,6 +70,10 @@ pub(crate) struct Replicas {
     latencies: RefCell<PeerLatencies>,
     /// The leaders' samples since the last call of [`Self::check_peers`].
     work: RefCell<BTreeMap<NodeId, Work>>,
+    /// The progress of each follower node in that time.
+    progress: RefCell<BTreeMap<NodeId, Rc<RefCell<Progress>>>>,
+    pub(super) stalls: RefCell<StallWatch>,
+    pub(super) isr_counts: RefCell<IsrCounts>,
     /// The followers outside the ISR, and the leaders that keep a slow node out of it.
     watched: RefCell<BTreeSet<TopicPartition>>,
     proposals: RefCell<Vec<calls::Proposal>>,
@@ -119,6 +124,9 @@ impl Replicas {
             detours: LocalQueue::new(DETOURS_MAX),
             latencies: RefCell::new(shard.health().peer_latencies()),
             work: RefCell::default(),
+            progress: RefCell::default(),
+            stalls: RefCell::default(),
+            isr_counts: RefCell::default(),
             connections: RefCell::default(),
             watched: RefCell::default(),
             proposals: RefCell::default(),
@@ -296,7 +304,32 @@ impl Replicas {
             }
             runtime::yield_if_due().await;
         }
-        health.add_peer_work(self.work.take());
+        let mut work = self.work.take();
+        for (&node, progress) in &*self.progress.borrow() {
+            work.entry(node).or_default().progress = progress.take();
+        }
+        health.add_peer_work(work);
+    }
+
+    /// Returns the partitions that this node leads and that `is_selected` accepts.
+    pub(super) async fn led(&self, is_selected: impl Fn(&Leader) -> bool) -> Vec<TopicPartition> {
+        let mut selected = Vec::new();
+        for driver in self.all() {
+            if driver.with_leader(&is_selected) == Some(true) && self.is_current(&driver) {
+                selected.push(driver.partition().id());
+            }
+            runtime::yield_if_due().await;
+        }
+        selected
+    }
+
+    /// Returns the reason for which this node has proposed to remove a follower, if it has.
+    pub(super) fn proposed_removal(&self, id: TopicPartition, node: NodeId) -> Option<Removal> {
+        (self.driver(id)?).with_leader(|it| it.proposed_removal(node))?
+    }
+
+    pub(super) fn progress_of(&self, follower: NodeId) -> Rc<RefCell<Progress>> {
+        Rc::clone(self.progress.borrow_mut().entry(follower).or_default())
     }
 
     /// Returns the partitions that this node leads without any of their in-sync followers, although
@@ -528,6 +561,10 @@ impl Replicas {
     pub(crate) fn leader_changes(&self) -> u64 {
         self.leader_changes.get()
     }
+
+    pub(crate) fn isr_counts(&self) -> IsrCounts {
+        self.isr_counts.borrow().clone()
+    }
 }
 
 impl ReplicaHost for Replicas {
@@ -603,6 +640,14 @@ impl ReplicaHost for Replicas {
     fn latency_of(&self, node: NodeId) -> PeerLatency {
         let latencies = self.latencies.borrow();
         latencies.get(&node).copied().unwrap_or_default()
+    }
+
+    fn circumstances_of(&self, node: NodeId) -> Circumstances {
+        self.owner.upgrade().map_or_default(|shard| Circumstances {
+            is_busy: shard.health().is_busy(node),
+            has_full_disk: shard.health().full_nodes().contains(&node),
+            stall: self.stalls.borrow().latest(runtime::now()),
+        })
     }
 
     fn add_sample(&self, node: NodeId, sample: Sample) {

@@ -71,7 +71,7 @@ impl Responder {
         Self {
             replicas: Rc::clone(replicas),
             follower,
-            mailbox: Rc::new(Mailbox::new(window)),
+            mailbox: Rc::new(Mailbox::new(window, replicas.progress_of(follower.node))),
             reads,
             catch_up_turns: DiskReads::slots(),
             memory_turn: Semaphore::new(1),
@@ -138,6 +138,7 @@ impl Responder {
                 }
             }
         }
+        (self.mailbox.progress.borrow_mut()).frame_sent(ByteCount(frame.size));
         if let Some((id, end)) = streamed {
             self.mailbox
                 .update_linger(|it| it.sent(id, end, ByteCount(frame.size), runtime::now()));

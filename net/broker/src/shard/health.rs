@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use replica::{DiskCondition, PeerLatency, Work};
+use replica::{DiskCondition, LinkCondition, PeerLatency, Work};
 use storage::{LogId, RefetchNote};
 use types::{ByteCount, NodeId, ShardId, TopicPartition};
 use wire::cluster::calls::NodeFault;
@@ -157,6 +157,13 @@ pub(crate) struct NodeHealth {
     /// What the leaders of all shards have seen of each other node, until shard 0 takes it.
     peer_work: Mutex<BTreeMap<NodeId, Work>>,
     peer_latencies: Mutex<PeerLatencies>,
+    /// The other nodes whose delays come from a backlog.
+    busy_peers: Mutex<Vec<NodeId>>,
+    link: Mutex<LinkCondition>,
+    /// Whether a leader has been slow for all of its followers, until shard 0 takes it.
+    has_waiting_followers: AtomicBool,
+    /// The bytes that consumers have read while the link was suspect, until shard 0 takes them.
+    consumed: AtomicU64,
 }
 
 /// The tick count of a shard that has ended.
@@ -181,6 +188,10 @@ impl NodeHealth {
             faults: Mutex::default(),
             peer_work: Mutex::default(),
             peer_latencies: Mutex::default(),
+            busy_peers: Mutex::default(),
+            link: Mutex::default(),
+            has_waiting_followers: AtomicBool::new(false),
+            consumed: AtomicU64::new(0),
         }
     }
 
@@ -243,6 +254,12 @@ impl NodeHealth {
             .map(|it| it.written.load(Relaxed));
         let progress = self.stores(directory).map(|it| it.progress.load(Relaxed));
         (progress.sum(), ByteCount(written.sum()))
+    }
+
+    /// Returns the bytes written to all data directories.
+    pub(crate) fn written(&self) -> ByteCount {
+        let stores = self.shards.iter().flat_map(|it| &it.stores);
+        ByteCount(stores.map(|it| it.written.load(Relaxed)).sum())
     }
 
     pub(crate) fn set_disk(&self, store: (ShardId, usize), condition: DiskCondition) {
@@ -339,6 +356,39 @@ impl NodeHealth {
 
     pub(crate) fn set_peer_latencies(&self, latencies: PeerLatencies) {
         *lock(&self.peer_latencies) = latencies;
+    }
+
+    pub(crate) fn is_busy(&self, node: NodeId) -> bool {
+        lock(&self.busy_peers).contains(&node)
+    }
+
+    pub(crate) fn set_busy_peers(&self, nodes: Vec<NodeId>) {
+        *lock(&self.busy_peers) = nodes;
+    }
+
+    /// Returns the condition of this node's own link.
+    pub(crate) fn link(&self) -> LinkCondition {
+        *lock(&self.link)
+    }
+
+    pub(crate) fn set_link(&self, condition: LinkCondition) {
+        *lock(&self.link) = condition;
+    }
+
+    pub(crate) fn add_consumed(&self, size: ByteCount) {
+        self.consumed.fetch_add(size.0, Relaxed);
+    }
+
+    pub(crate) fn take_consumed(&self) -> ByteCount {
+        ByteCount(self.consumed.swap(0, Relaxed))
+    }
+
+    pub(crate) fn report_waiting_followers(&self) {
+        self.has_waiting_followers.store(true, Relaxed);
+    }
+
+    pub(crate) fn take_waiting_followers(&self) -> bool {
+        self.has_waiting_followers.swap(false, Relaxed)
     }
 
     pub(crate) fn is_listener_full(&self) -> bool {

@@ -305,6 +305,12 @@ message! {
     /// response, which has no padding.
     pub struct Probe {
         pub padding: Bytes [0+],
+        /// At most one broker, to which the receiver sends a test before it responds.
+        pub test_targets: Vec<i32> [0+ tag 0],
+        /// In a response, the microseconds that this test took, or 0 if there was none.
+        pub test_time_us: i64 [0+ tag 1],
+        /// In a response, the bytes that the broker has written to its disks since its start.
+        pub written_bytes: i64 [0+ tag 2],
     }
 }
 

@@ -10,7 +10,7 @@ use replica::{
 };
 use types::{LeaderEpoch, NodeId, Offset};
 
-use crate::support::{Committed, at, epoch, log, offset};
+use crate::support::{Committed, at, calm, epoch, log, offset};
 
 const TIME: Duration = Duration::from_secs(1);
 
@@ -114,7 +114,7 @@ proptest! {
             let relation = leader.fetched(from, &fetch, known, Some(0), at(ms * 100));
             let is_known = [1, 2].contains(&from.node.0) && i64::from(from.node.0) == from.epoch.0;
             prop_assert!(is_known || relation.is_err());
-            leader.poll(at(ms * 100));
+            leader.poll(&calm, at(ms * 100));
             leader.deadline(at(ms * 100));
             prop_assert!(leader.high_watermark() >= high_watermark);
             high_watermark = leader.high_watermark();

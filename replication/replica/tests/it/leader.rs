@@ -8,7 +8,7 @@ use replica::{
 };
 use types::{Incarnation, NodeId};
 
-use crate::support::{Committed, at, broker, epoch, fetch, log, offset};
+use crate::support::{Committed, at, broker, calm, epoch, fetch, log, offset};
 
 const LIMITS: replica::LagLimits = crate::support::limits(Duration::from_secs(30));
 
@@ -32,7 +32,7 @@ pub(crate) fn fetched(leader: &mut Leader, node: i32, persisted_end: i64, end: i
 
 pub(crate) fn proposed(leader: &mut Leader, ms: u64) -> Option<Vec<i32>> {
     let nodes = |proposal: &Proposal| proposal.isr.iter().map(|it| it.node.0).collect();
-    leader.poll(at(ms)).map(nodes)
+    leader.poll(&calm, at(ms)).map(nodes)
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_single_replica_commits_its_persisted_records() {
         leader.acknowledgement(offset(105)),
         Acknowledgement::Committed
     );
-    assert_eq!(leader.poll(at(99_999)), None);
+    assert_eq!(leader.poll(&calm, at(99_999)), None);
     assert_eq!(leader.deadline(at(99_999)), None);
 }
 
@@ -166,18 +166,18 @@ fn a_proposal_is_repeated_unchanged_until_the_partition_epoch_moves() {
     let mut leader = leader(&committed);
     fetched(&mut leader, 1, 100, 100, 1);
     fetched(&mut leader, 2, 100, 100, 1);
-    let first = leader.poll(at(1)).cloned().unwrap();
+    let first = leader.poll(&calm, at(1)).cloned().unwrap();
     assert_eq!(first.isr, [0, 1, 2].map(broker));
     fetched(&mut leader, 3, 100, 100, 2);
     // The broker registers again, so the controller will reject the proposal and increment the
     // partition epoch.
     committed.replicas[2].broker.epoch = BrokerEpoch(77);
     leader.update_metadata(&committed.partition(), at(3));
-    assert_eq!(leader.poll(at(300)), None);
+    assert_eq!(leader.poll(&calm, at(300)), None);
     assert_eq!(leader.deadline(at(300)), Some(at(301)));
-    assert_eq!(leader.poll(at(301)), Some(&first));
+    assert_eq!(leader.poll(&calm, at(301)), Some(&first));
     leader.resend(at(302));
-    assert_eq!(leader.poll(at(302)), Some(&first));
+    assert_eq!(leader.poll(&calm, at(302)), Some(&first));
     leader.update_metadata(&committed.next(&[0, 1]).partition(), at(303));
     assert_eq!(proposed(&mut leader, 303), Some(vec![0, 1, 3]));
 }
@@ -540,7 +540,10 @@ fn a_proposed_replica_must_also_confirm_leadership() {
     leader
         .fetched(broker(2), &matching, None, None, at(1))
         .unwrap();
-    assert!(leader.poll(at(2)).is_some(), "the follower is proposed");
+    assert!(
+        leader.poll(&calm, at(2)).is_some(),
+        "the follower is proposed"
+    );
     let confirmed_by = |nodes: &[i32]| nodes.iter().copied().map(NodeId).collect();
     assert!(!leader.leadership_check().is_confirmed(&confirmed_by(&[1])));
     assert!(

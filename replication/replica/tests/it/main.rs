@@ -11,6 +11,7 @@ mod disk;
 mod follower;
 mod leader;
 mod linger;
+mod load;
 mod peers;
 mod recovery;
 mod simulation;

@@ -162,7 +162,11 @@ fn judge(
 ) -> Option<Vec<i32>> {
     for (replica, &(lasting, recent)) in committed.replicas[1..].iter_mut().zip(latencies) {
         let (lasting, recent) = (lasting * MS, recent * MS);
-        replica.latency = PeerLatency { lasting, recent };
+        replica.latency = PeerLatency {
+            lasting,
+            recent,
+            is_unreachable: false,
+        };
     }
     for &index in leaving {
         committed.replicas[index].is_leaving = true;
@@ -274,11 +278,14 @@ fn only_synced_partitions_give_samples() {
     for (durability, count) in [(Durability::Synced, 1), (Durability::Written, 0)] {
         let committed = Committed {
             durability,
-            ..Committed::new(2, 2, 1)
+            ..Committed::new(3, 3, 2)
         };
         let mut leader = leader(&committed);
         fetched(&mut leader, 1, 100, 100, 1);
+        fetched(&mut leader, 2, 100, 100, 1);
         leader.update_log(log(101, 101), at(10));
+        fetched(&mut leader, 2, 101, 101, 11);
+        leader.take_samples(|_, _| ());
         fetched(&mut leader, 1, 101, 101, 900);
         let mut samples = Vec::new();
         leader.take_samples(|_, sample| samples.push(sample));

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use replica::{CatchUpWindow, EpochEnd, Fetch, Follower, LeaderMarks, Step, StreamWindow};
+use replica::{
+    CatchUpWindow, EpochEnd, Fetch, Follower, LeaderMarks, Progress, Step, StreamWindow,
+};
 use types::ByteCount;
 
 use crate::follower::TIMEOUTS;
@@ -131,11 +133,11 @@ pub(crate) fn only_persisted_records_leave_the_window() {
     let mut window = StreamWindow::new(ByteCount(300));
     for end in [10, 20, 30] {
         assert!(window.has_room());
-        window.sent(offset(end), ByteCount(100), offset(end), None);
+        window.sent(offset(end), ByteCount(100), offset(end), None, at(0));
     }
-    window.persisted(offset(9));
+    window.persisted(offset(9), &mut Progress::default(), at(0));
     assert!(!window.has_room());
-    window.persisted(offset(10));
+    window.persisted(offset(10), &mut Progress::default(), at(0));
     assert!(window.has_room());
 }
 
@@ -145,7 +147,7 @@ pub(crate) fn catching_up_outruns_the_producers() {
     window.fetched(offset(100), offset(1_000));
     assert!(window.is_catching_up(offset(120), offset(1_010)));
     assert!(!window.is_catching_up(offset(119), offset(1_010)));
-    window.sent(offset(1_010), ByteCount(1), offset(1_010), None);
+    window.sent(offset(1_010), ByteCount(1), offset(1_010), None, at(0));
     assert!(!window.is_catching_up(offset(1_010), offset(1_011)));
 }
 
@@ -221,12 +223,12 @@ fn a_reduced_window_grows_back_to_its_size() {
     let fill = |window: &mut StreamWindow| {
         let mut mib = 0;
         while window.has_room() {
-            window.sent(offset(1), ByteCount::mib(1), offset(1), None);
+            window.sent(offset(1), ByteCount::mib(1), offset(1), None, at(0));
             mib += 1;
         }
         mib
     };
-    window.sent(offset(1), ByteCount(100), offset(1), None);
+    window.sent(offset(1), ByteCount(100), offset(1), None, at(0));
     window.reduce();
     for mib in [16, 8, 4] {
         assert_eq!(fill(&mut window), mib);
@@ -234,7 +236,7 @@ fn a_reduced_window_grows_back_to_its_size() {
     }
     for _ in 0..40 {
         fill(&mut window);
-        window.persisted(offset(1));
+        window.persisted(offset(1), &mut Progress::default(), at(0));
     }
     assert_eq!(fill(&mut window), 16);
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use replica::{
-    Broker, BrokerEpoch, Durability, Fetch, LagLimits, LeaderMarks, LogMarks, Partition,
-    PartitionEpoch, PeerLatency, Replica, TierMarks,
+    Broker, BrokerEpoch, Circumstances, Durability, Fetch, LagLimits, LeaderMarks, LogMarks,
+    Partition, PartitionEpoch, PeerLatency, Replica, TierMarks,
 };
 use types::{Incarnation, LeaderEpoch, Monotonic, NodeId, Offset};
 
@@ -15,6 +15,11 @@ pub(crate) fn at(ms: u64) -> Monotonic {
 pub(crate) const fn limits(time: Duration) -> LagLimits {
     let latency = Duration::from_millis(250);
     LagLimits { time, latency }
+}
+
+/// Says that nothing but its own speed explains the delay of a follower.
+pub(crate) fn calm(_: NodeId) -> Circumstances {
+    Circumstances::default()
 }
 
 pub(crate) fn offset(offset: i64) -> Offset {

@@ -95,8 +95,13 @@ impl ReplicaDriver {
     /// Returns the check that confirms that there is no newer leader, or `None` if this node is not
     /// the leader.
     pub(in super::super) fn leadership_check(&self) -> Option<LeadershipCheck> {
+        self.with_leader(Leader::leadership_check)
+    }
+
+    /// Looks at the state machine if this node is the leader.
+    pub(in super::super) fn with_leader<T>(&self, look: impl FnOnce(&Leader) -> T) -> Option<T> {
         match &*self.machine.borrow() {
-            Machine::Leader(leader) => Some(leader.leadership_check()),
+            Machine::Leader(leader) => Some(look(leader)),
             Machine::Waiting | Machine::Follower(_) => None,
         }
     }

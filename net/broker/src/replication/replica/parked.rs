@@ -125,13 +125,17 @@ impl Parked {
             let ticket = next
                 .is_catching_up
                 .then(|| catch_up.update(|it| it.send(read.size, now)));
-            window.sent(end, read.size, log_end, ticket);
+            window.sent(end, read.size, log_end, ticket, now);
             self.fetch.offset = end;
         }
     }
 
     pub(super) fn persisted(&mut self, end: Offset, now: Monotonic) {
-        if let Some(ticket) = self.window.as_mut().and_then(|it| it.persisted(end)) {
+        let Some(window) = &mut self.window else {
+            return;
+        };
+        let ticket = window.persisted(end, &mut self.mailbox.progress.borrow_mut(), now);
+        if let Some(ticket) = ticket {
             self.mailbox.catch_up.update(|it| it.persisted(ticket, now));
         }
     }

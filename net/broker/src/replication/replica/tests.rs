@@ -82,7 +82,7 @@ async fn respond(driver: &ReplicaDriver, mailbox: &Rc<Mailbox>) -> Option<Partit
 }
 
 fn connect() -> Rc<Mailbox> {
-    Rc::new(Mailbox::new(Some(ByteCount::mib(1))))
+    Rc::new(Mailbox::new(Some(ByteCount::mib(1)), Rc::default()))
 }
 
 #[test]

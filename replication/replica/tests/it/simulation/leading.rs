@@ -6,6 +6,7 @@ use crate::simulation::disk::{Entry, Record, offset, to_index};
 use crate::simulation::messages::{Message, SentFetch, index};
 use crate::simulation::process::{Parked, Role};
 use crate::simulation::world::{CLIENT, CONTROLLER, World};
+use crate::support::calm;
 
 /// The time for which a leader delays a fetch when it has nothing new to send.
 const FETCH_WAIT_MS: u64 = 60;
@@ -19,7 +20,7 @@ impl World {
         let Role::Leader(leader) = &mut process.role else {
             return;
         };
-        if let Some(proposal) = leader.poll(now).cloned() {
+        if let Some(proposal) = leader.poll(&calm, now).cloned() {
             self.send(node, CONTROLLER, Message::Alter(proposal));
         }
         for follower in 0..self.count {

@@ -17,8 +17,8 @@ use crate::leader::{
 use crate::simulation::campaign::{ALTERED, STREAMED, SYNCED, WRITTEN, try_run};
 use crate::simulation::cluster_mutants::{self, ClusterMutant};
 use crate::simulation::world::{Kind, World};
-use crate::streams;
 use crate::tiered::a_log_that_ends_at_the_leaders_start_is_compared_with_the_tier;
+use crate::{load, streams};
 
 /// The number of seeds to try if the recorded one no longer catches a mutant. Any change to the
 /// simulation changes the runs.
@@ -77,6 +77,28 @@ fn detector(mutant: Mutant) -> Detector {
         Mutant::CatchUpNotLimited => Test(streams::catching_up_fills_a_link_but_not_its_queue),
         Mutant::CatchUpIgnoresGrowth => Test(streams::catching_up_outruns_the_producers),
         Mutant::LatencyTimedFromReport => Test(crate::peers::a_busy_distant_follower_leaves_once),
+        Mutant::BacklogCountsAsSlow => Test(load::a_backlog_removes_no_follower_of_a_similar_speed),
+        Mutant::LoadExcusesSlowNode => {
+            Test(load::a_slow_follower_of_a_saturated_cluster_leaves_within_seconds)
+        }
+        Mutant::CheckpointCountsAsSlow => {
+            Test(load::a_checkpoint_removes_no_follower_but_a_disk_that_writes_nothing_does)
+        }
+        Mutant::BurstsCountAsCapacity => Test(load::nodes_that_take_turns_at_a_backlog_stay),
+        Mutant::TrickleCountsAsCapacity => Test(load::a_trickle_to_other_nodes_hides_no_slow_follower),
+        Mutant::QueuedProbesCount => Test(load::probes_that_wait_behind_a_backlog_show_no_distance),
+        Mutant::LoneFollowerCondemned => {
+            Test(load::a_follower_without_a_comparison_gives_no_slow_sample)
+        }
+        Mutant::LastFollowerRemoved => {
+            Test(load::the_last_follower_leaves_only_for_more_than_being_slow)
+        }
+        Mutant::LeaderStallBlamed => {
+            Test(load::a_stall_of_the_leader_is_not_the_latency_of_its_follower)
+        }
+        Mutant::IdleLinkLosesLeaders | Mutant::SlowLinkKeepsLeaders | Mutant::SaturatedLinkLosesLeaders => {
+            Test(load::a_leader_hands_over_only_if_other_links_are_much_faster)
+        }
         Mutant::FrameAwaitsReport => {
             Test(crate::linger::the_wait_follows_the_jitter_and_not_the_distance)
         }
