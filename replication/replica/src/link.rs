@@ -140,7 +140,8 @@ impl LinkMonitor {
             let own = rate(sent + it.consumed, lasted);
             let is_worse = self.other_rate / u64::from(SLOW_FACTOR) >= own.max(SLOW_RATE_MAX.0);
             lasted >= SLOW_FOR
-                && (rate(sent, lasted) >= DEMAND_MIN.0 || mutants::is_on(Mutant::IdleLinkLosesLeaders))
+                && (rate(sent, lasted) >= DEMAND_MIN.0
+                    || mutants::is_on(Mutant::IdleLinkLosesLeaders))
                 && (is_worse || mutants::is_on(Mutant::SaturatedLinkLosesLeaders))
         });
         if is_slow && !mutants::is_on(Mutant::SlowLinkKeepsLeaders) {

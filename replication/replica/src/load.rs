@@ -183,14 +183,18 @@ impl Load {
     /// Decides which nodes are busy. Call this after [`Self::add`], with the loads of all peers.
     pub fn compare(loads: &mut [&mut Self], now: Monotonic) {
         let measured = loads.iter().enumerate();
-        let measured = measured.filter_map(|(index, it)| Some((it.capacity(now)?, it.total.confirmed, index)));
+        let measured =
+            measured.filter_map(|(index, it)| Some((it.capacity(now)?, it.total.confirmed, index)));
         let mut measured: Vec<(u64, u64, usize)> = measured.collect();
         measured.sort_unstable();
         for (index, load) in loads.iter_mut().enumerate() {
             // The rate of a node with much less work shows its latency, and not what it can do.
             let work_min = load.total.confirmed.max(load.total.largest_frame) / 2;
-            let is_comparable = |work: u64| work >= work_min || mutants::is_on(Mutant::TrickleCountsAsCapacity);
-            let mut others = measured.iter().filter(|it| it.2 != index && is_comparable(it.1));
+            let is_comparable =
+                |work: u64| work >= work_min || mutants::is_on(Mutant::TrickleCountsAsCapacity);
+            let mut others = measured
+                .iter()
+                .filter(|it| it.2 != index && is_comparable(it.1));
             let middle = others.clone().count() / 2;
             load.judge(others.nth(middle).map_or(0, |it| it.0), now);
         }

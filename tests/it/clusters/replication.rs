@@ -266,7 +266,10 @@ fn the_leader_logs_and_counts_each_change_of_the_isr_with_its_reason() {
     create(&nodes, "t", &[1, 2, 3]);
     nodes.stop(3);
     let left = nodes.await_log(1, "its node is shutting down");
-    assert!(left.contains("has left the ISR") && left.contains("replica=3"), "{left}");
+    assert!(
+        left.contains("has left the ISR") && left.contains("replica=3"),
+        "{left}"
+    );
     nodes.spawn(3, &[patient()]);
     let joined = nodes.await_log(1, "has joined the ISR");
     assert!(joined.contains("caught_up"), "{joined}");
@@ -274,7 +277,10 @@ fn the_leader_logs_and_counts_each_change_of_the_isr_with_its_reason() {
     nodes.signal(3, "-STOP");
     assert_eq!(code(&caller(&nodes, 1).call(&record(-1, 60_000), 9)), None);
     let left = nodes.await_log(1, "has left the ISR");
-    assert!(left.contains("slow") || left.contains("unreachable"), "{left}");
+    assert!(
+        left.contains("slow") || left.contains("unreachable"),
+        "{left}"
+    );
     let (_, page) = get(admin.address(), "/metrics");
     assert!(sample(&page, "riverrun_isr_shrinks_total{reason=\"shutdown\"}") >= 1.0);
     assert!(sample(&page, "riverrun_isr_expands_total") >= 1.0);

@@ -307,6 +307,13 @@ const LINKS_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::FollowerRateNotShared),
     Mutant::Broker(Broker::ThrottleSkipsMemory),
     Mutant::Quorum(Quorum::TimeoutsFixed),
+    Mutant::Replica(Replica::BacklogCountsAsSlow),
+    Mutant::Replica(Replica::LoadExcusesSlowNode),
+    Mutant::Replica(Replica::QueuedProbesCount),
+    Mutant::Replica(Replica::LastFollowerRemoved),
+    Mutant::Replica(Replica::LeaderStallBlamed),
+    Mutant::Replica(Replica::SlowLinkKeepsLeaders),
+    Mutant::Replica(Replica::SaturatedLinkLosesLeaders),
 ];
 
 fn all() -> impl Iterator<Item = Mutant> {

@@ -190,7 +190,7 @@ impl IsrChanges {
             let event = event.unwrap_or_else(|| {
                 let proposed = replicas.proposed_removal(id, node).map(Departure::of);
                 latency = proposed.and_then(|it| it.1);
-let by_leader = proposed.map(|it| it.0);
+                let by_leader = proposed.map(|it| it.0);
                 let known = Departure::in_metadata(&image, id, node).or(by_leader);
                 Event::Left(known.unwrap_or(Departure::Incomplete))
             });

@@ -85,7 +85,9 @@ fn detector(mutant: Mutant) -> Detector {
             Test(load::a_checkpoint_removes_no_follower_but_a_disk_that_writes_nothing_does)
         }
         Mutant::BurstsCountAsCapacity => Test(load::nodes_that_take_turns_at_a_backlog_stay),
-        Mutant::TrickleCountsAsCapacity => Test(load::a_trickle_to_other_nodes_hides_no_slow_follower),
+        Mutant::TrickleCountsAsCapacity => {
+            Test(load::a_trickle_to_other_nodes_hides_no_slow_follower)
+        }
         Mutant::QueuedProbesCount => Test(load::probes_that_wait_behind_a_backlog_show_no_distance),
         Mutant::LoneFollowerCondemned => {
             Test(load::a_follower_without_a_comparison_gives_no_slow_sample)
@@ -96,7 +98,9 @@ fn detector(mutant: Mutant) -> Detector {
         Mutant::LeaderStallBlamed => {
             Test(load::a_stall_of_the_leader_is_not_the_latency_of_its_follower)
         }
-        Mutant::IdleLinkLosesLeaders | Mutant::SlowLinkKeepsLeaders | Mutant::SaturatedLinkLosesLeaders => {
+        Mutant::IdleLinkLosesLeaders
+        | Mutant::SlowLinkKeepsLeaders
+        | Mutant::SaturatedLinkLosesLeaders => {
             Test(load::a_leader_hands_over_only_if_other_links_are_much_faster)
         }
         Mutant::FrameAwaitsReport => {

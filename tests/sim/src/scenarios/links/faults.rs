@@ -1,23 +1,19 @@
-//! The four kinds of runs.
+//! The choice of a run, and the kinds other than saturation.
 
-use std::time::Duration;
-
-use client::admin::{self, ConfigChange, ConfigResource};
+use client::admin::{self, ConfigResource};
 use controller::image::Partition;
 use types::NodeId;
 
 use super::client::{TOPIC, TRANSACTIONAL_TOPIC};
-use super::run::Run;
-use crate::checkers::{Checked, fail};
+use super::run::{MS, Run, SECOND, check, count_changes, set_config};
+use super::saturation;
+use crate::checkers::Checked;
 use crate::harness::cluster::Cluster;
 use crate::harness::driver::{Driver as _, PROGRESS};
 use crate::harness::fault::Fault;
 use crate::harness::injection::{Direction, Injected, Injection};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
-
-const SECOND: Duration = Duration::from_secs(1);
-const MS: Duration = Duration::from_millis(1);
 
 const MOVED_TOPIC: &str = "m";
 const SLOW_NODE: NodeId = NodeId(4);
@@ -28,6 +24,10 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let (nodes, execute): (i32, fn(&mut Run) -> Checked) = match seed % 4 {
         0 => (4, slow_follower),
         1 => (rng.pick(&[3, 3, 4, 5]), broken_links),
+        2 if seed % 8 == 6 => {
+            let turn = usize::try_from(seed / 8).unwrap_or_default();
+            saturation::KINDS[turn % saturation::KINDS.len()]
+        }
         2 => (rng.pick(&[3, 4, 4, 9]), throttle),
         _ => (3, slow_quorum),
     };
@@ -43,10 +43,6 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     outcome
 }
 
-fn check(holds: bool, checker: &'static str, what: impl FnOnce() -> String) -> Checked {
-    if holds { Ok(()) } else { fail(checker, what()) }
-}
-
 fn reassign(run: &mut Run, topic: &str, targets: impl Iterator<Item = Vec<i32>>) -> Checked {
     let target = |(nodes, index): (Vec<i32>, i32)| {
         let nodes = nodes.into_iter().map(NodeId).collect();
@@ -54,24 +50,6 @@ fn reassign(run: &mut Run, topic: &str, targets: impl Iterator<Item = Vec<i32>>)
     };
     let request = admin::reassign(&targets.zip(0..).map(target).collect(), 10 * SECOND);
     run.call(&request).map(drop)
-}
-
-/// Lets time pass, and counts the most changes of a value of one partition.
-fn count_changes<T: PartialEq>(
-    run: &Run,
-    time: Duration,
-    value: fn(&Partition) -> T,
-) -> Checked<usize> {
-    let values = |run: &Run| run.partitions(TOPIC).iter().map(value).collect::<Vec<T>>();
-    let mut known = values(run);
-    let mut counts = vec![0; known.len()];
-    run.until(time, |run| {
-        for ((count, known), new) in counts.iter_mut().zip(&mut known).zip(values(run)) {
-            *count += usize::from(std::mem::replace(known, new) != *known);
-        }
-        false
-    })?;
-    Ok(counts.into_iter().max().unwrap_or(0))
 }
 
 fn has_victim(partition: &Partition) -> bool {
@@ -234,15 +212,6 @@ fn broken_links(run: &mut Run) -> Checked {
     check_report(run, victim, &others, fault)?;
     run.cluster.heal(injected);
     Ok(())
-}
-
-fn set_config(run: &mut Run, resource: &ConfigResource, name: String, value: String) -> Checked {
-    let value = Some(value);
-    run.call(&admin::alter_configs(
-        resource,
-        &[ConfigChange { name, value }],
-    ))
-    .map(drop)
 }
 
 fn throttle(run: &mut Run) -> Checked {

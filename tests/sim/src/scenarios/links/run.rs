@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker::shard::Shard;
+use client::admin::{self, ConfigChange, ConfigResource};
 use controller::image;
 use runtime::sim::Simulation;
 use types::{Monotonic, NodeId};
@@ -19,6 +20,9 @@ use crate::harness::cluster::Cluster;
 use crate::harness::driver::{Driver, PROGRESS};
 use crate::harness::settings::{Directories, draw_config};
 use crate::rng::Rng;
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const MS: Duration = Duration::from_millis(1);
 
 pub(super) struct Run {
     pub(super) cluster: Cluster,
@@ -182,4 +186,40 @@ impl Run {
             )
         })
     }
+}
+
+pub(super) fn check(holds: bool, checker: &'static str, what: impl FnOnce() -> String) -> Checked {
+    if holds { Ok(()) } else { fail(checker, what()) }
+}
+
+/// Lets time pass, and counts the most changes of a value of one partition.
+pub(super) fn count_changes<T: PartialEq>(
+    run: &Run,
+    time: Duration,
+    value: fn(&image::Partition) -> T,
+) -> Checked<usize> {
+    let values = |run: &Run| run.partitions(TOPIC).iter().map(value).collect::<Vec<T>>();
+    let mut known = values(run);
+    let mut counts = vec![0; known.len()];
+    run.until(time, |run| {
+        for ((count, known), new) in counts.iter_mut().zip(&mut known).zip(values(run)) {
+            *count += usize::from(std::mem::replace(known, new) != *known);
+        }
+        false
+    })?;
+    Ok(counts.into_iter().max().unwrap_or(0))
+}
+
+pub(super) fn set_config(
+    run: &mut Run,
+    resource: &ConfigResource,
+    name: String,
+    value: String,
+) -> Checked {
+    let value = Some(value);
+    run.call(&admin::alter_configs(
+        resource,
+        &[ConfigChange { name, value }],
+    ))
+    .map(drop)
 }
