@@ -1,11 +1,13 @@
 //! Suggests replacements for unknown keys, such as Kafka's keys, topic configs, and keys in another
 //! unit.
 
+use controller::ConfigRefusal;
+
 use super::error::{Location, NodeConfigError};
 use super::kafka_names::{self, Equivalent, PROTOCOLS_DOC};
 use super::key::{Key, nearest};
-use super::kind::{Kind, Unit};
-use super::{node, topic_keys, unused_keys};
+use super::kind::{InvalidValue, Kind, Unit};
+use super::{node, quantity, topic_keys, unused_keys};
 
 /// Unit suffixes of key names, each with the matching suffix for a value.
 const UNITS: &[(&str, &str)] = &[
@@ -272,16 +274,50 @@ pub(super) fn refuse_misspelled_authorizer(
     })
 }
 
-/// Appends a unit to a number. Negative numbers are left alone, because they mean the same in every
-/// unit.
+/// Appends a unit to a value that names none, so that no other key can read it in its own unit.
+/// Negative numbers are left alone, because they mean the same in every unit.
 pub(super) fn with_unit(typed: &str, unit: &str) -> String {
-    let number = typed.trim().parse::<f64>();
-    let unit = if number.is_ok_and(|it| it >= 0.0) {
-        unit
-    } else {
-        ""
+    match quantity::whole(typed) {
+        Some(..0) => typed.to_owned(),
+        Some(number) => format!("{number}{unit}"),
+        None if typed.trim().is_empty() || typed.contains(char::is_alphabetic) => typed.to_owned(),
+        None => format!("{}{unit}", typed.trim()),
+    }
+}
+
+/// Restates the refusal of a value that [`with_unit`] has translated, under the key that the user
+/// wrote and in its unit.
+pub(super) fn in_own_unit(error: NodeConfigError, name: String, written: &str) -> NodeConfigError {
+    let NodeConfigError::Refused {
+        location,
+        key,
+        typed,
+        refusal,
+        unit,
+    } = &error
+    else {
+        return error;
     };
-    format!("{typed}{unit}")
+    let why = if matches!(
+        refusal,
+        InvalidValue::Config(ConfigRefusal::NotANumber { .. })
+    ) {
+        let word = name.rsplit(['.', '_', '-']).next().map_or_default(str::to_lowercase);
+        let example = match unit {
+            Unit::Bytes => "a size such as 10GiB",
+            Unit::Minutes => "a duration such as 7d, in whole minutes",
+            Unit::Milliseconds | Unit::None => "a duration such as 7d",
+        };
+        format!("write a number of {word}, or {example}")
+    } else {
+        format!("that means {key} = {typed}: {refusal}")
+    };
+    NodeConfigError::Untranslatable {
+        location: *location,
+        name,
+        typed: written.to_owned(),
+        why,
+    }
 }
 
 /// Returns a sort key that orders smaller units first.

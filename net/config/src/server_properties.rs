@@ -143,7 +143,10 @@ impl Reader {
         for (_, name, key, unit) in found {
             if let Some(property) = self.take(&name) {
                 let typed = advice::with_unit(property.value(), unit);
-                self.set(key, property, &typed)?;
+                let shown = property.shown_name();
+                let written = property.value().to_owned();
+                let result = self.set(key, property, &typed);
+                result.map_err(|error| advice::in_own_unit(error, shown, &written))?;
             }
         }
         Ok(())
@@ -227,6 +230,18 @@ log.retention.check.interval.ms=300000
     }
 
     #[test]
+    fn an_invalid_value_is_reported_in_the_unit_of_its_own_key() {
+        let error = |text| read(text).err().unwrap().to_string();
+        assert_eq!(
+            error("log.retention.hours=168 # a week"),
+            "line 1: log.retention.hours = 168 # a week: write a number of hours, or a duration \
+             such as 7d"
+        );
+        let range = error("log.roll.hours=-5");
+        assert!(range.starts_with("line 1: log.roll.hours = -5: "), "{range}");
+    }
+
+    #[test]
     fn properties_are_translated_to_keys() {
         for (text, key, want) in [
             (
@@ -240,6 +255,18 @@ log.retention.check.interval.ms=300000
                 Some("5"),
             ),
             ("log.retention.hours=-1", "log.retention.ms", Some("-1")),
+            (
+                "log.retention.hours=8_760",
+                "log.retention.ms",
+                Some("31536000000"),
+            ),
+            (
+                "log.retention.minutes=+1_0",
+                "log.retention.ms",
+                Some("600000"),
+            ),
+            ("log.roll.hours=1_0.5", "log.roll.ms", Some("37800000")),
+            ("log.roll.hours=2d", "log.roll.ms", Some("172800000")),
             ("log.dir=/a\nlog.dirs=/b", "data.dir", Some("/b")),
             ("broker.id=-1", "node.id", None),
             ("broker.id=7\nnode.id=8", "node.id", Some("8")),
