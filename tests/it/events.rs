@@ -150,11 +150,11 @@ fn a_flood_of_rejections_is_counted_and_hides_no_other_client() {
 fn retention_names_its_limit() {
     let scratch = Scratch::new("events-retention");
     let (node, mut caller) = start(&scratch, &["log.retention.check.interval.ms=100"]);
-    run(&node, "topic create old --config retention.ms=2d");
+    run(&node, "topic create old --config retention.ms=2s");
     produce(&mut caller, "old", b"v");
     let fields = [
         r#"topic="old" partition=0 from=0 below=1"#,
-        "retention.ms=2d: the newest had the timestamp 1700000000000",
+        "retention.ms=2s: the newest had the timestamp 1700000000000",
     ];
     expect(&node, "deleted records", &fields);
 
@@ -319,12 +319,12 @@ fn tiered_deletions_are_logged() {
     );
     run(
         &node,
-        &format!("config set --topic {} retention.ms=1d", tiered::TOPIC),
+        &format!("config set --topic {} retention.ms=1s", tiered::TOPIC),
     );
     expect(
         &node,
         "deleted records",
-        &[&topic, "from=0 below=2", "retention.ms=1d"],
+        &[&topic, "from=0 below=2", "retention.ms=1s"],
     );
     run(&node, &format!("topic delete {}", tiered::TOPIC));
     expect(

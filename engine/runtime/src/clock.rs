@@ -34,6 +34,12 @@ pub fn wall_clock() -> TimestampMs {
     dispatch!(wall_clock())
 }
 
+/// Returns the wall clock at the last change of a regular file, if that is known. This may block
+/// the shard, so it is only for a start.
+pub fn modified_at(path: &std::path::Path) -> Option<TimestampMs> {
+    dispatch!(modified_at(path))
+}
+
 pub fn random_u64() -> u64 {
     u64::from_le_bytes(random_bytes())
 }

@@ -5,7 +5,9 @@
 //! uses the earlier one, [`expiry_time`]. A time that is stored, and from which something will
 //! expire, is the later one, [`stamp_time`].
 //!
-//! Nothing is stored about the clock, so a process believes the time at which it starts.
+//! A node cannot tell a wrong clock at its start from a long stop. It therefore stores a
+//! [`SavedClock`], and the next run treats the gap as a jump. In a cluster, [`crate::clock_votes`]
+//! overrules a node whose result differs from that of most voters.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -14,8 +16,13 @@ use std::time::Duration;
 
 use types::{Monotonic, TimestampMs};
 
+use crate::clock_votes::{Vote, Votes, offset, time_at};
+
 /// Steps are followed at once while their sum is within this size.
 const TOLERANCE_MS: u64 = 2_000;
+
+/// A gap between two runs is believed at once up to this size, which covers an ordinary restart.
+const RESTART_TIME_MAX_MS: i64 = 5 * 60_000;
 
 /// The time for which a jump must last. NTP can take about half of it to step a wrong clock back.
 const SETTLING_TIME: Duration = Duration::from_hours(1);
@@ -35,6 +42,12 @@ types::mutants! {
         StampsFollowJump,
         /// A jump is doubted for as long as the process runs.
         JumpNeverBelieved,
+        /// A run believes the clock at its start.
+        StartBelieved,
+        /// Every restart begins the hour of a jump again.
+        RestartRenewsDoubt,
+        /// A node of a cluster goes by its own clock.
+        VotesIgnored,
     }
 }
 
@@ -69,6 +82,69 @@ pub fn stamp_time() -> TimestampMs {
     time_bounds().latest
 }
 
+/// Returns what this node believes without the other voters, for comparison with them.
+pub fn own_vote() -> Vote {
+    with_clock(WallClock::own_vote)
+}
+
+/// Makes this shard follow the votes of its cluster.
+pub fn set_votes(votes: Votes) {
+    with_clock(|clock| {
+        clock.votes.set(votes);
+        clock.compared_at.set(TimestampMs::NONE);
+    });
+}
+
+/// Returns what the next run needs to judge its clock.
+pub fn save() -> SavedClock {
+    with_clock(|clock| {
+        clock.compare();
+        clock.offsets.get().save(crate::now())
+    })
+}
+
+/// Makes this shard continue from an earlier run. Returns the gap that is in doubt, in milliseconds.
+pub fn resume(saved: SavedClock) -> i64 {
+    if is_on(Mutant::StartBelieved) {
+        return 0;
+    }
+    let (now, wall) = read_both();
+    let offsets = Offsets::resume(saved, now, wall);
+    with_clock(|clock| {
+        clock.offsets.set(offsets);
+        clock.compared_at.set(TimestampMs::NONE);
+        clock.logged.store(offsets.current, Ordering::Relaxed);
+    });
+    offsets.ahead_ms()
+}
+
+fn with_clock<T>(f: impl FnOnce(&WallClock) -> T) -> T {
+    dispatch!(with_wall_clock(f))
+}
+
+/// The state of the rule at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SavedClock {
+    pub wall: TimestampMs,
+    pub believed: TimestampMs,
+    /// The time that will be believed once its jump has lasted.
+    pub lasting: TimestampMs,
+    /// The running time for which that jump has lasted so far.
+    pub lasted: Duration,
+}
+
+impl SavedClock {
+    /// Describes a clock that was not in doubt.
+    pub fn at(wall: TimestampMs) -> Self {
+        Self {
+            wall,
+            believed: wall,
+            lasting: wall,
+            lasted: Duration::ZERO,
+        }
+    }
+}
+
 /// The state of the wall clock that the shards of a process start from.
 pub(crate) struct Origin {
     wall: TimestampMs,
@@ -87,6 +163,9 @@ impl Origin {
 #[derive(Debug)]
 pub(crate) struct WallClock {
     offsets: Cell<Offsets>,
+    votes: Cell<Votes>,
+    /// The result of the latest comparison.
+    compared: Cell<TimeBounds>,
     /// The wall clock at the latest comparison.
     compared_at: Cell<TimestampMs>,
     /// The offset in the latest log line of any shard. The first to notice a jump logs it.
@@ -99,6 +178,12 @@ impl WallClock {
     pub(crate) fn new(origin: &Origin, is_first: bool) -> Self {
         Self {
             offsets: Cell::new(Offsets::new(Monotonic::ZERO, origin.wall)),
+            votes: Cell::new(Votes::Alone),
+            compared: Cell::new(TimeBounds {
+                earliest: origin.wall,
+                latest: origin.wall,
+                believed: origin.wall,
+            }),
             compared_at: Cell::new(TimestampMs::NONE),
             logged: Arc::clone(&origin.logged),
             is_first,
@@ -109,6 +194,7 @@ impl WallClock {
     #[cfg(feature = "sim")]
     pub(crate) fn reset(&self, now: Monotonic, wall: TimestampMs) {
         self.offsets.set(Offsets::new(now, wall));
+        self.votes.set(Votes::Alone);
         self.compared_at.set(TimestampMs::NONE);
         self.logged.store(offset(now, wall), Ordering::Relaxed);
     }
@@ -116,21 +202,28 @@ impl WallClock {
     fn read(&self) -> TimeBounds {
         let wall = crate::wall_clock();
         let moved = wall.0.saturating_sub(self.compared_at.get().0);
-        if (0..COMPARISON_INTERVAL_MS).contains(&moved) {
-            self.offsets.get().bounds(wall)
-        } else {
-            self.compare()
+        if !(0..COMPARISON_INTERVAL_MS).contains(&moved) {
+            return self.compare();
         }
+        let compared = self.compared.get();
+        let advance = |time: TimestampMs| TimestampMs(time.0.saturating_add(moved));
+        TimeBounds {
+            earliest: advance(compared.earliest),
+            latest: advance(compared.latest),
+            believed: advance(compared.believed),
+        }
+    }
+
+    fn own_vote(&self) -> Vote {
+        self.compare();
+        let (now, offsets) = (crate::now(), self.offsets.get());
+        let own = offsets.bounds(time_at(now, offsets.current));
+        Vote::new(now, own.earliest, own.latest)
     }
 
     #[cold]
     fn compare(&self) -> TimeBounds {
-        let (now, wall) = loop {
-            let (before, wall) = (crate::now(), crate::wall_clock());
-            if crate::now().since(before) < READING_TIME_MAX {
-                break (before, wall);
-            }
-        };
+        let (now, wall) = read_both();
         let mut offsets = self.offsets.get();
         let change = offsets.observe(now, wall);
         self.offsets.set(offsets);
@@ -154,7 +247,23 @@ impl WallClock {
             ),
             None => {}
         }
-        offsets.bounds(wall)
+        let mut bounds = offsets.bounds(wall);
+        if !is_on(Mutant::VotesIgnored) {
+            (bounds.earliest, bounds.latest) =
+                (self.votes.get()).overrule(now, bounds.earliest, bounds.latest);
+            bounds.believed = bounds.believed.clamp(bounds.earliest, bounds.latest);
+        }
+        self.compared.set(bounds);
+        bounds
+    }
+}
+
+fn read_both() -> (Monotonic, TimestampMs) {
+    loop {
+        let (before, wall) = (crate::now(), crate::wall_clock());
+        if crate::now().since(before) < READING_TIME_MAX {
+            return (before, wall);
+        }
     }
 }
 
@@ -163,10 +272,10 @@ impl WallClock {
 struct Offsets {
     believed: i64,
     current: i64,
-    /// The offset nearest to the believed one at any time from `since` on.
+    /// The offset nearest to the believed one at any time since the latest jump.
     lasting: i64,
-    /// The time of the latest jump.
-    since: Monotonic,
+    /// The time at which that offset is believed.
+    due: Monotonic,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -185,7 +294,44 @@ impl Offsets {
             believed: offset(now, wall),
             current: offset(now, wall),
             lasting: offset(now, wall),
-            since: now,
+            due: now.after(SETTLING_TIME),
+        }
+    }
+
+    /// A jump keeps the time for which it has lasted, or a node that restarts often would never
+    /// expire anything.
+    fn resume(saved: SavedClock, now: Monotonic, wall: TimestampMs) -> Self {
+        let fresh = Self::new(now, wall);
+        let gap = wall.0.saturating_sub(saved.wall.0);
+        let is_restart = (0..=RESTART_TIME_MAX_MS).contains(&gap);
+        let passed = if is_restart { gap } else { 0 };
+        let believed = offset(now, saved.believed).saturating_add(passed);
+        if believed.abs_diff(fresh.current) <= RESTART_TIME_MAX_MS.unsigned_abs() {
+            return fresh;
+        }
+        let lasting = offset(now, saved.lasting).saturating_add(passed);
+        let lasting = lasting.clamp(believed.min(fresh.current), believed.max(fresh.current));
+        if lasting.abs_diff(believed) <= TOLERANCE_MS || is_on(Mutant::RestartRenewsDoubt) {
+            return Self { believed, ..fresh };
+        }
+        Self {
+            believed,
+            lasting,
+            due: now.after(SETTLING_TIME.saturating_sub(saved.lasted)),
+            ..fresh
+        }
+    }
+
+    fn save(self, now: Monotonic) -> SavedClock {
+        let wall = time_at(now, self.current);
+        if self.ahead_ms() == 0 {
+            return SavedClock::at(wall);
+        }
+        SavedClock {
+            wall,
+            believed: time_at(now, self.believed),
+            lasting: time_at(now, self.lasting),
+            lasted: SETTLING_TIME.saturating_sub(self.due.max(now).since(now)),
         }
     }
 
@@ -197,17 +343,18 @@ impl Offsets {
             return was_in_doubt.then_some(Change::Returned);
         }
         if !was_in_doubt || self.current.abs_diff(previous) > TOLERANCE_MS {
-            (self.lasting, self.since) = (self.current, now);
+            (self.lasting, self.due) = (self.current, now.after(SETTLING_TIME));
             return Some(Change::Jumped { ahead_ms });
         }
         // Small steps do not restart the hour, or a clock that drifts would never be followed.
         if self.current.abs_diff(self.believed) < self.lasting.abs_diff(self.believed) {
             self.lasting = self.current;
         }
-        if now.since(self.since) < SETTLING_TIME || is_on(Mutant::JumpNeverBelieved) {
+        if now < self.due || is_on(Mutant::JumpNeverBelieved) {
             return None;
         }
-        (self.believed, self.lasting, self.since) = (self.lasting, self.current, now);
+        (self.believed, self.lasting) = (self.lasting, self.current);
+        self.due = now.after(SETTLING_TIME);
         Some(Change::Lasted)
     }
 
@@ -230,11 +377,6 @@ impl Offsets {
             believed,
         }
     }
-}
-
-fn offset(now: Monotonic, wall: TimestampMs) -> i64 {
-    let elapsed = i64::try_from(now.since_start().as_millis()).unwrap_or(i64::MAX);
-    wall.0.saturating_sub(elapsed)
 }
 
 #[cfg(test)]
@@ -289,6 +431,49 @@ mod tests {
         assert_eq!(read(&mut it, 6_599, 60), (None, 0, 60));
         assert_eq!(read(&mut it, 6_600, 60), (Some(Change::Lasted), 60, 60));
         assert_eq!(read(&mut it, 6_601, 60), (None, 60, 60));
+    }
+
+    /// Stops a run at `second` of its clock, and starts one whose clock is `error` seconds ahead.
+    fn restart(offsets: Offsets, second: u64, error: i64) -> Offsets {
+        let saved = offsets.save(Monotonic::from_start(Duration::from_secs(second)));
+        Offsets::resume(saved, Monotonic::ZERO, TimestampMs((START + error) * 1_000))
+    }
+
+    #[test]
+    fn the_gap_between_two_runs_is_a_jump_unless_it_is_short() {
+        let mut it = restart(start(), 0, 300);
+        assert_eq!(read(&mut it, 0, 300), (None, 300, 300));
+        for error in [MONTH, -MONTH, 301] {
+            let mut it = restart(start(), 0, error);
+            let doubt = (None, error.min(0), error.max(0));
+            assert_eq!(read(&mut it, 3_599, error), doubt);
+            let lasted = (Some(Change::Lasted), error, error);
+            assert_eq!(read(&mut it, 3_600, error), lasted);
+        }
+    }
+
+    #[test]
+    fn a_restart_neither_ends_the_doubt_nor_renews_it() {
+        let mut it = restart(restart(start(), 0, MONTH), 3_000, MONTH + 3_010);
+        let error = MONTH + 3_010;
+        assert_eq!(read(&mut it, 599, error), (None, 3_010, error));
+        assert_eq!(read(&mut it, 600, error).1, error);
+    }
+
+    #[test]
+    fn only_the_part_of_a_gap_that_has_lasted_is_followed() {
+        let error = 3 * MONTH;
+        let mut it = restart(restart(start(), 0, MONTH), 3_000, error);
+        assert_eq!(read(&mut it, 599, error).1, 3_000);
+        assert_eq!(read(&mut it, 600, error).1, MONTH + 3_000);
+        assert_eq!(read(&mut it, 4_199, error).1, MONTH + 3_000);
+        assert_eq!(read(&mut it, 4_200, error).1, error);
+    }
+
+    #[test]
+    fn a_restart_with_the_corrected_clock_ends_the_doubt() {
+        let mut it = restart(restart(start(), 0, MONTH), 3_000, 3_100);
+        assert_eq!(read(&mut it, 0, 3_100), (None, 3_100, 3_100));
     }
 
     #[test]

@@ -16,6 +16,7 @@
 //! | `now`, `coarse_now` | `fn() -> Monotonic` |
 //! | `busy_time`, `cpu_wait_time` | `fn() -> Duration` |
 //! | `wall_clock` | `fn() -> TimestampMs` |
+//! | `modified_at` | `fn(&Path) -> Option<TimestampMs>` |
 //! | `with_wall_clock` | `fn<T>(impl FnOnce(&WallClock) -> T) -> T` passes this shard's view of the wall clock's jumps. |
 //! | `fill_random` | `fn(&mut [u8])` |
 //! | `take_buffer` | `fn(len: usize) -> AlignedBuffer`. The content is stale. The caller has checked the length. |

@@ -47,6 +47,7 @@ mod chunk;
 mod cipher;
 mod clock;
 pub mod clock_jumps;
+pub mod clock_votes;
 mod combinators;
 mod contract;
 mod descriptors;
@@ -97,7 +98,9 @@ pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use checked::{Caching, Digest, Unchecked};
 pub use chunk::Chunk;
 pub use cipher::{Cipher, Records};
-pub use clock::{busy_time, coarse_now, cpu_wait_time, now, random_bytes, random_u64, wall_clock};
+pub use clock::{
+    busy_time, coarse_now, cpu_wait_time, modified_at, now, random_bytes, random_u64, wall_clock,
+};
 pub use clock_jumps::{TimeBounds, expiry_time, stamp_time, time_bounds};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{

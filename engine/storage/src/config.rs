@@ -94,7 +94,7 @@ pub struct LogConfig {
     pub segment_jitter_max: Duration,
     /// Old segments are deleted as long as the rest of the log is at least this large.
     pub retention_size: Option<ByteCount>,
-    /// Segments whose newest record is older than this are deleted.
+    /// Segments are deleted once their newest timestamp and their last append are older than this.
     pub retention_age: Option<Duration>,
     /// The compaction settings, or `None` if the log is not compacted.
     pub compaction: Option<Compaction>,

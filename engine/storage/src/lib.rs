@@ -76,7 +76,10 @@ mod store;
 mod transactions;
 
 pub use cache_shares::{CacheBudget, CacheShares, share_cache};
-pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs, has_old_log};
+pub use catalog::{
+    DataDir, DataDirs, SavedAppendTimes, StoredAppendTime, UNKNOWN_LOGS_HINT, find_old_logs,
+    has_old_log, last_clock,
+};
 pub use compaction::{CompactionLimits, Compactor};
 pub use config::{BackgroundRates, Compaction, Durability, LogConfig, StoreOptions, Window};
 pub use damage::{EpochBounds, FoundBatches, Lost, RepairError};

@@ -174,3 +174,23 @@ types::mutants! {
         MetadataCopyOverwritten,
     }
 }
+
+pub mod append_times {
+    types::mutants! {
+        /// A deliberate bug in the times of appends.
+        pub enum Mutant {
+            /// Records expire by their timestamps alone.
+            AppendTimesIgnored,
+            /// A start does not read the saved times.
+            SavedTimesIgnored,
+            /// The records that a crash has left without a time expire by their timestamps.
+            UnsavedAppendsExpire,
+            /// A new replica counts from the time of its copy.
+            LeaderTimesIgnored,
+            /// A segment does not roll while its timestamps stand still.
+            RollsByTimestampsOnly,
+            /// After a crash, a producer counts as idle since the timestamp of its last batch.
+            ProducerSeenAtTimestamp,
+        }
+    }
+}

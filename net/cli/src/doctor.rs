@@ -444,7 +444,7 @@ async fn query_voters(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check>
 
 fn status_outcome(location: &str, response: Result<NodeStatus, CallError>) -> Outcome {
     match response {
-        Ok(NodeStatus { clock, release }) => match clock_skew(clock) {
+        Ok(NodeStatus { clock, release, .. }) => match clock_skew(clock) {
             None => Outcome::Ok {
                 detail: format!("{location} runs release {release}, and its clock is right"),
             },

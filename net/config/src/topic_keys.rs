@@ -69,8 +69,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             },
             unit: Unit::Milliseconds,
             default: Some("604800000"),
-            doc: "Segments whose newest record is older than this are deleted. -1 disables \
-                  deletion by age.",
+            doc: "Segments are deleted once their newest timestamp and their last append are \
+                  older than this. -1 disables deletion by age.",
         },
     },
     TopicKey {
@@ -132,8 +132,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             },
             unit: Unit::Milliseconds,
             default: Some("604800000"),
-            doc: "A segment is rolled when the timestamp of a new batch is this much later than \
-                  that of its first batch, so that retention can delete it.",
+            doc: "A segment is rolled when the timestamp or the append of a new batch is this much \
+                  later than that of its first batch, so that retention can delete it.",
         },
     },
     TopicKey {

@@ -12,6 +12,8 @@ use crate::pointer::Tier;
 pub struct Retention {
     /// Records with an earlier timestamp have expired.
     pub oldest: Option<TimestampMs>,
+    /// The records from this offset on were appended too recently to expire by their timestamps.
+    pub recent_from: Option<Offset>,
     pub size_max: Option<ByteCount>,
     /// The size of the local batches from the tiered end on.
     pub untiered: ByteCount,
@@ -63,7 +65,10 @@ impl Tier {
             }
             retained = retained.saturating_add(entry.size.0);
         }
-        let is_old = |it: &&Entry| retention.oldest.is_some_and(|at| it.max_timestamp < at);
+        let is_old = |it: &&Entry| {
+            retention.oldest.is_some_and(|at| it.max_timestamp < at)
+                && retention.recent_from.is_none_or(|at| it.key.end <= at)
+        };
         for entry in entries.iter().take_while(is_old) {
             // Records without timestamps expire only together with later ones.
             if entry.max_timestamp > TimestampMs::NONE {

@@ -43,6 +43,11 @@ pub(crate) fn wall_clock() -> TimestampMs {
     Context::with(|context| wall_clock_of(&context.host, context.world.executor.now()))
 }
 
+/// Simulated files have no times.
+pub(crate) fn modified_at(_: &std::path::Path) -> Option<TimestampMs> {
+    None
+}
+
 pub(super) fn wall_clock_of(host: &Host, elapsed: Duration) -> TimestampMs {
     let elapsed = i64::try_from(elapsed.as_millis()).expect("a simulation ends within 500 years");
     TimestampMs(WALL_CLOCK_START_MS + elapsed + host.clock_offset_ms.get())

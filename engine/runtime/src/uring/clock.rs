@@ -28,9 +28,19 @@ pub(crate) fn now() -> Monotonic {
 
 /// Reads the wall clock. Times before the Unix epoch are clamped to it.
 pub(crate) fn wall_clock() -> TimestampMs {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    timestamp(SystemTime::now())
+}
+
+pub(crate) fn modified_at(path: &std::path::Path) -> Option<TimestampMs> {
+    let file = std::fs::metadata(path)
+        .ok()
+        .filter(std::fs::Metadata::is_file)?;
+    file.modified().ok().map(timestamp)
+}
+
+#[inline]
+fn timestamp(time: SystemTime) -> TimestampMs {
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 

@@ -100,7 +100,7 @@ pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
 pub(crate) use cache_probe::probe_page_cache;
 pub(crate) use cgroup::{memory_limit, throttled_time};
 pub use clock::start_clocks;
-pub(crate) use clock::{boot_id, cpu_wait_time, fill_random, now, wall_clock};
+pub(crate) use clock::{boot_id, cpu_wait_time, fill_random, modified_at, now, wall_clock};
 pub(crate) use context::{
     allow_naps_until, busy_time, coarse_now, finish_file_operations, io_backend, next_signal,
     shortages, stalls, take_buffer, turns, with_wall_clock,

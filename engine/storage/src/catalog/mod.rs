@@ -10,7 +10,9 @@ mod list;
 mod meta;
 mod rebuild;
 mod sole_leaders;
+mod times;
 
 pub use data_dir::{DataDir, UNKNOWN_LOGS_HINT};
 pub use data_dirs::DataDirs;
 pub use rebuild::{find_old_logs, has_old_log};
+pub use times::{SavedAppendTimes, StoredAppendTime, last_clock};

@@ -224,7 +224,11 @@ impl Compactor {
         for segment in closed {
             if segment.next > clean && !rules.lag_min.is_zero() {
                 let newest = index_at(shared, core, segment.base).await?.max_timestamp();
-                if newest.is_none_or(|newest| newest.0 > lag_cutoff) {
+                let since = TimestampMs(lag_cutoff.saturating_add(1));
+                let recent = log.first_appended_since(segment.base, since);
+                if newest.is_none_or(|newest| newest >= since)
+                    || recent.is_some_and(|recent| recent < segment.next)
+                {
                     break;
                 }
             }

@@ -118,7 +118,8 @@ impl Log {
     }
 
     /// Returns the base offset of the first segment that has an unexpired record, and the largest
-    /// timestamp before it. A segment without timestamps expires only together with a later one.
+    /// timestamp before it. A record's age counts from the later of its timestamp and its append.
+    /// A segment without timestamps expires only together with a later one.
     async fn first_not_expired(
         &self,
         now: TimestampMs,
@@ -143,7 +144,8 @@ impl Log {
                 break;
             }
             let newest = self.max_timestamp_of(base).await?;
-            if newest >= oldest {
+            let recent = self.first_appended_since(start, oldest);
+            if newest >= oldest || recent.is_some_and(|recent| recent < next) {
                 break;
             }
             if newest > TimestampMs::NONE {

@@ -126,6 +126,7 @@ impl Log {
         let size = ByteCount::of(&new.bytes).0;
         let state = &mut *self.core.state.borrow_mut();
         roll_if_due(state, size, new.max_timestamp, now);
+        record_append_time(state, &new, now);
         let header = record::BatchHeader::read(&new.bytes).ok();
         state.last_checksum = header.and_then(record::BatchHeader::original_crc);
         let is_direct = self.is_direct(size);
@@ -228,6 +229,15 @@ impl Log {
     /// Returns the numbers of producers that the log has forgotten since the last call.
     pub fn take_forgotten_producers(&self) -> ForgottenProducers {
         std::mem::take(&mut self.core.state.borrow_mut().forgotten)
+    }
+}
+
+#[inline]
+fn record_append_time(state: &mut LogState, new: &NewBatch, now: TimestampMs) {
+    if !state.append_times.extend(new.first..new.next, now) {
+        let segment = state.active.at.segment;
+        let retention = state.config.retention_age;
+        (state.append_times).begin(new.first..new.next, segment, new.epoch, now, retention);
     }
 }
 

@@ -163,6 +163,9 @@ impl Log {
     /// Changes the settings, with effect from the next operation.
     pub fn set_config(&self, config: LogConfig) {
         let old = std::mem::replace(&mut self.core.state.borrow_mut().config, config);
+        if config.retention_age != old.retention_age {
+            self.core.state.borrow_mut().append_times.close();
+        }
         if (config.durability, config.window) != (old.durability, old.window) {
             // The batches in flight keep the guarantee under which they were appended.
             let end = self.positions().end;

@@ -14,13 +14,14 @@ use crate::error::ReadError;
 use crate::faults::Hole;
 use crate::format::LogEnd;
 use crate::index::{Boundary, Entry, IndexKey, IndexTail};
+use crate::mutants::append_times;
 use crate::producers::{LOG_PRODUCERS_MAX, ProducerBatch, Producers};
 use crate::segment::{
     Continuity, Found, Marker, ScanError, Scanner, list_closed, open_or_report, open_written,
     read_index, restore_closed,
 };
 use crate::shared::{Shared, health};
-use crate::state::{Epochs, LoadState, LogCore, SegmentPosition, Snapshot};
+use crate::state::{AppendTimes, Epochs, LoadState, LogCore, SegmentPosition, Snapshot};
 use crate::transactions::{CompactedPrefix, Event, Transactions, end_before_gap};
 
 /// The largest snapshot file that is read.
@@ -38,6 +39,7 @@ struct LoadResult {
     /// `None` if the log has never had a transaction.
     transactions: Option<Transactions>,
     prefix: CompactedPrefix,
+    append_times: AppendTimes,
     /// The log's end in the journal.
     end: LogEnd,
     /// The entries in the last segment's index file.
@@ -153,6 +155,7 @@ async fn read_state(
         producers: Producers::default(),
         transactions: end.has_transactions.then(Transactions::default),
         prefix: CompactedPrefix::new(end.tombstones_removed, end.start),
+        append_times: core.state.borrow().append_times.clone(),
         end: *end,
         index: entries
             .last()
@@ -453,7 +456,11 @@ impl LoadResult {
             return;
         };
         let batch = ProducerBatch::of(&producer, found.first, found.next, found.max_timestamp);
-        self.producers.record(&producer, batch, found.max_timestamp);
+        let mut seen = found.max_timestamp;
+        if !append_times::is_on(append_times::Mutant::ProducerSeenAtTimestamp) {
+            seen = seen.max(self.append_times.at(found.first));
+        }
+        self.producers.record(&producer, batch, seen);
     }
 }
 

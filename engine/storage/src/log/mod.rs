@@ -9,6 +9,7 @@
 
 mod aborted;
 mod append;
+mod append_times;
 mod aside;
 mod checksum;
 mod control;

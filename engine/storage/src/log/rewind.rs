@@ -215,7 +215,9 @@ impl Log {
                 // The batch may have its time from a clock that had jumped ahead.
                 let latest = batch.timestamp.min(runtime::expiry_time());
                 let age = |newest: TimestampMs| latest.0.saturating_sub(newest.0);
-                window.newest.is_some_and(|newest| age(newest) > expiry)
+                // Old timestamps say nothing about the time of the append.
+                let appended = self.core.state.borrow().append_times.at(from);
+                (window.newest).is_some_and(|newest| age(newest.max(appended)) > expiry)
             };
             if rewind.open_ends().all(has_expired) {
                 break;

@@ -13,7 +13,7 @@ use crate::error::{Error, Offline};
 use crate::format::Entry;
 use crate::index::IndexTail;
 use crate::journal::checkpoint_log;
-use crate::mutants::{self, Mutant};
+use crate::mutants::{self, Mutant, append_times};
 use crate::segment::{is_on_disk, load_roll_base};
 use crate::state::{Appends, LogState, RollBase, SegmentPosition};
 
@@ -114,8 +114,9 @@ impl Log {
 /// Rolls a new segment if the active one is too large or too old for a batch of `size` bytes whose
 /// largest timestamp is `newest`.
 ///
-/// The age is the difference between the timestamps of the segment's first batch and this one,
-/// regardless of the wall clock. See Kafka's `LogSegment.shouldRoll` and `timeWaitedForRoll`.
+/// The age is the difference between the timestamps of the segment's first batch and this one. See
+/// Kafka's `LogSegment.shouldRoll` and `timeWaitedForRoll`. The time between their appends counts
+/// too, or timestamps that do not advance would keep the segment from expiring.
 pub(super) fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: TimestampMs) {
     let position = state.active.at.position;
     let age_ms = match state.active.roll_base {
@@ -123,7 +124,8 @@ pub(super) fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, 
         Some(RollBase::Clock(first)) => now.0.saturating_sub(first.0),
         None => 0,
     };
-    let is_old = u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state));
+    let is_old = u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state))
+        || (!state.append_times.is_open(now) && has_old_appends(state, now));
     let is_full = state.active.is_full || state.transactions.is_segment_full();
     let is_large = position + size > state.config.segment_size_max.0 || is_full;
     // Deleted records leave the disk only with their segment. Replicas roll at different offsets,
@@ -137,7 +139,16 @@ pub(super) fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, 
         state.active.roll_base = Some(RollBase::with(newest, now));
         state.active.is_damaged = false;
         state.active.is_full = false;
+        state.append_times.close();
     }
+}
+
+#[cold]
+fn has_old_appends(state: &LogState, now: TimestampMs) -> bool {
+    let segment = state.active.at.segment..state.offsets.end();
+    let first = state.append_times.first_of(segment).unwrap_or(now);
+    u128::try_from(now.0.saturating_sub(first.0)).is_ok_and(|age| age > age_max_ms(state))
+        && !append_times::is_on(append_times::Mutant::RollsByTimestampsOnly)
 }
 
 /// Returns an upper bound on the segments over which [`roll_if_due`] spreads these batches.

@@ -49,7 +49,7 @@ impl ProducerBatch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerState {
     pub(crate) epoch: ProducerEpoch,
-    /// The time of the producer's last append by this node's clock, or its last record timestamp
+    /// The time of the producer's last append by this node's clock, or an upper bound of it
     /// after recovery.
     pub(crate) seen: TimestampMs,
     /// Between 1 and [`PRODUCER_BATCHES_MAX`] batches, oldest first.

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use runtime::{Permit, Sender, Synced, Watch};
 use types::{ByteCount, LeaderEpoch, Monotonic, Offset, ProducerId, TimestampMs};
 
+use super::append_times::AppendTimes;
 use super::epochs::Epochs;
 use super::locks::Locks;
 use super::offsets::{Observer, Offsets, Positions, Progress};
@@ -248,6 +249,7 @@ pub(crate) struct LogState {
     pub(crate) last_checksum: Option<u32>,
     pub(crate) has_producers: bool,
     pub(crate) forgotten: ForgottenProducers,
+    pub(crate) append_times: AppendTimes,
 
     /// The log's end when it was opened.
     pub(crate) opened: LogEnd,
@@ -435,6 +437,7 @@ impl LogState {
             last_checksum: None,
             has_producers: end.has_producers,
             forgotten: ForgottenProducers::default(),
+            append_times: AppendTimes::new(Vec::new(), end.next, TimestampMs::NONE),
             opened: end,
             load_state,
             holes: Holes::default(),

@@ -1,5 +1,6 @@
 //! The in-memory state of one log. This module does no I/O.
 
+mod append_times;
 mod epochs;
 mod locks;
 mod log_core;
@@ -10,6 +11,7 @@ mod spans;
 mod spooled;
 mod tail;
 
+pub(crate) use append_times::{AppendTime, AppendTimes};
 pub use epochs::EpochEnd;
 pub(crate) use epochs::Epochs;
 pub(crate) use log_core::{

@@ -178,7 +178,12 @@ impl RpcHandler for calls::Probe {
 
 impl RpcHandler for calls::NodeStatus {
     async fn serve(self, _service: &NodeService, _from: NodeId) -> Served<Self> {
-        Ok(own_status())
+        let (vote, now) = (runtime::clock_jumps::own_vote(), runtime::now());
+        Ok(Self {
+            earliest: vote.earliest(now).0,
+            latest: vote.latest(now).0,
+            ..own_status()
+        })
     }
 }
 
@@ -187,6 +192,7 @@ pub fn own_status() -> calls::NodeStatus {
     calls::NodeStatus {
         clock: runtime::wall_clock().0,
         release: env!("CARGO_PKG_VERSION").to_owned(),
+        ..calls::NodeStatus::default()
     }
 }
 

@@ -483,6 +483,7 @@ mod tests {
                     list: vec![directory],
                     is_complete: true,
                     cache_shares: Arc::default(),
+                    append_times: Arc::default(),
                 },
                 image: Image::empty(),
                 placed: Vec::new(),

@@ -83,6 +83,7 @@ pub(super) async fn replay(
         list: list.collect(),
         is_complete: data.is_complete(),
         cache_shares: Arc::default(),
+        append_times: Arc::default(),
     })
 }
 

@@ -21,6 +21,8 @@ mod run;
 mod services;
 mod settings;
 mod supervisor;
+mod timekeeper;
+mod votes;
 mod watchdog;
 mod worker;
 

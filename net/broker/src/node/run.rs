@@ -29,7 +29,7 @@ use controller::image::{Endpoint, Partition, Run, Topic};
 use controller::request::Registration;
 use runtime::{Either, Listener, Queue, Signal, TaskGroup, Watch, race};
 use server::{Acceptor, ConnectionBounds};
-use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog};
+use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog, SavedAppendTimes};
 use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPartition, VoterId};
 
 use super::accept::accept_all;
@@ -39,6 +39,8 @@ use super::peer_handler::PeerHandler;
 use super::plan::{Milestone, Plan, StartError};
 use super::services::{Services, set_once};
 use super::supervisor::{Listening, run_ticks, supervise};
+use super::timekeeper::{Timekeeper, resume_clock};
+use super::votes::follow_voters;
 use super::watchdog::run_watchdog;
 use super::worker::Worker;
 use super::{directories, endpoints, founding, mesh};
@@ -111,7 +113,10 @@ async fn run_worker(shard: Rc<Shard>, local: Rc<LocalController>, plan: Arc<Plan
 /// Runs the steps that happen once per node. Called on shard 0.
 async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError> {
     let shard = &node.shard;
-    let first = Box::pin(open_first(node, plan)).await?;
+    let (path, others) = plan.config.first_data_dir();
+    Box::pin(founding::check_lone_node(&plan.config)).await?;
+    resume_clock(node, storage::last_clock(path).await).await;
+    let first = DataDirs::open_first(path, others, shard.node()).await?;
     let endpoints = endpoints::open(shard, &node.services).await?;
     let (listeners, acceptor) = listen(shard, plan).await?;
     let acceptor = Rc::new(acceptor);
@@ -138,7 +143,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         }
     };
     let open = open(node, plan, &mut listening, first);
-    let (data, removed) = match Box::pin(race(open, aborted)).await {
+    let ((data, timekeeper), removed) = match Box::pin(race(open, aborted)).await {
         Either::Left(opened) => opened?,
         Either::Right(()) => {
             drop(accepting);
@@ -183,6 +188,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     if let Some(driver) = node.services.local_controller.driver.get() {
         driver.quorum().check_log_briefly().await;
     }
+    timekeeper.stop().await;
     let is_clean = stop_shards(node).await;
     data.close_clean(&is_clean).await?;
     drop(signals);
@@ -193,6 +199,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
 async fn open_first(node: &Rc<Worker>, plan: &Plan) -> Result<DataDir, StartError> {
     let (path, others) = plan.config.first_data_dir();
     Box::pin(founding::check_lone_node(&plan.config)).await?;
+    // Opening the directory changes the times of its files.
     resume_clock(node, storage::last_clock(path).await).await;
     Ok(DataDirs::open_first(path, others, node.shard.node()).await?)
 }
@@ -217,7 +224,7 @@ async fn open(
     plan: &Plan,
     listening: &mut Listening,
     mut first: DataDir,
-) -> Result<(DataDirs, Removed), StartError> {
+) -> Result<((DataDirs, Rc<Timekeeper>), Removed), StartError> {
     let member = open_member(node, plan, listening, &mut first).await?;
     let mut removed: Removed = match &member {
         Member::Standalone { .. } => Box::pin(std::future::pending()),
@@ -334,6 +341,7 @@ async fn open_member(
             };
             let joined = join(node, settings, addresses, first).await?;
             listening.cluster = Some(joined.address);
+            follow_voters(node, &joined.peers).await;
             Ok(Member::Clustered(Box::new(joined)))
         }
         None => Ok(Member::Standalone {
@@ -379,7 +387,7 @@ async fn open_logs(
     plan: &Plan,
     first: DataDir,
     member: Member,
-) -> Result<DataDirs, StartError> {
+) -> Result<(DataDirs, Rc<Timekeeper>), StartError> {
     let shard = &node.shard;
     let (driver, peers) = match &member {
         Member::Standalone { controller, .. } => (controller, None),
@@ -393,7 +401,9 @@ async fn open_logs(
     let mut known = known_logs(&image, shard.node());
     let newest_log = data.scan_logs(&mut known).await?;
     let mut known = Arc::new(known);
-    let directories = directories::replay(shard, &mut data, &known, peers).await?;
+    let mut directories = directories::replay(shard, &mut data, &known, peers).await?;
+    let append_times = SavedAppendTimes::read(data.first().layout(), runtime::stamp_time());
+    directories.append_times = Arc::new(append_times.await);
     let newest_log = newest_log.max(directories.newest_log());
     let conditions = Conditions::of(&image, (shard.node(), &shard.config), &directories);
     // A log without an end was already being deleted. One in two directories opens as offline.
@@ -419,6 +429,7 @@ async fn open_logs(
         opened.await??;
     }
     data.clean_up(shard.router.shards(), &known).await?;
+    let timekeeper = Timekeeper::start(node, data.first().layout()).await;
 
     driver.start(&shard.tasks, placement);
     register(
@@ -433,7 +444,12 @@ async fn open_logs(
     set_once(&node.services.local_controller.driver, driver);
     // Serve only after registration. Metadata without this broker would leave its clients with no
     // address.
-    let health = Arc::clone(&shard.health());
+    serve(node).await?;
+    Ok((data, timekeeper))
+}
+
+async fn serve(node: &Worker) -> Result<(), StartError> {
+    let health = Arc::clone(&node.shard.health());
     let serve = |shard: Rc<Shard>, it: Rc<Services>| async move {
         shard.share_health(health);
         start_replication(&shard, &it.replicas);
@@ -447,7 +463,7 @@ async fn open_logs(
     {
         serving.await?;
     }
-    Ok(data)
+    Ok(())
 }
 
 /// Fails if the node has replicas of a tiered topic, but no object store. Any other node starts with a

@@ -158,6 +158,7 @@ mod tests {
             }],
             is_complete: true,
             cache_shares: Arc::default(),
+            append_times: Arc::default(),
         };
         Conditions::of(controller.image(), (NodeId(1), &config), &directories)
     }

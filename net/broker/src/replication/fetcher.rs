@@ -35,6 +35,9 @@ pub(super) trait Followers {
 
     fn on_response(&self, request: &FetchRequest, response: &FetchResponse, records: Records);
 
+    /// Called before a response that has the times of the leader's appends.
+    fn on_append_times(&self, request: &FetchRequest, times: &[u8]);
+
     /// Called when the leader sends a high watermark for a fetch that keeps waiting.
     fn on_high_watermark(&self, request: &FetchRequest, high_watermark: Offset);
 
@@ -250,6 +253,9 @@ impl ReplicaFetcher {
                 };
                 if let Some(offset) = Offset::new(message.fetch_offset) {
                     request.fetch.offset = offset;
+                }
+                if !message.append_times.is_empty() {
+                    followers.on_append_times(&request, &message.append_times);
                 }
                 match response {
                     Some(response) => followers.on_response(&request, &response, partition_records),

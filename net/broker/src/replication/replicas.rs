@@ -674,6 +674,16 @@ impl Followers for Replicas {
         }
     }
 
+    fn on_append_times(&self, request: &FetchRequest, times: &[u8]) {
+        if let Some(driver) = self.sender_of(request) {
+            let (log, epoch) = (driver.partition().log(), request.fetch.leader_epoch);
+            // A late response must not replace the times of a later leader's records.
+            if log.latest_epoch() <= epoch {
+                log.adopt_append_times(times, epoch);
+            }
+        }
+    }
+
     fn on_high_watermark(&self, request: &FetchRequest, high_watermark: Offset) {
         if let Some(driver) = self.sender_of(request) {
             driver.on_high_watermark(&request.fetch, high_watermark);

@@ -18,7 +18,7 @@ use std::time::Duration;
 use runtime::{BlockingWork, Semaphore};
 use storage::{
     CacheShares, Error, Layout, Log, LogConfig, LogEnd, LogId, Offline, OpenLog, Replayed,
-    SavedScrubs, ShardStore, StoreMetrics, StoreOptions,
+    SavedAppendTimes, SavedScrubs, ShardStore, StoreMetrics, StoreOptions,
 };
 use types::{Incarnation, ShardId};
 
@@ -39,6 +39,7 @@ pub(crate) struct Directories {
     /// Whether `list` has all of the node's directories, and all are online.
     pub(crate) is_complete: bool,
     pub(crate) cache_shares: Arc<CacheShares>,
+    pub(crate) append_times: Arc<SavedAppendTimes>,
 }
 
 impl Directories {
@@ -143,6 +144,9 @@ impl Stores {
                     let (logs, work) = (logs.clone(), blocking_work.clone());
                     let opened = ShardStore::open(layout, shard, options, logs, work).await;
                     let opened = opened.inspect(|store| store.report_damage(replayed));
+                    if let Ok(store) = &opened {
+                        store.restore_append_times(&directories.append_times).await;
+                    }
                     if stores.is_empty() {
                         Ok(opened?)
                     } else {

@@ -52,8 +52,11 @@ impl Driver {
             let untiered = log.size_from(counted.unwrap_or(Offset::ZERO)).await?;
             let end = log.retention_point(now, age, size_max).await?;
             let start = log.positions().start;
+            let since = age_ms.map(|age| TimestampMs(now.0.saturating_sub(age)));
             let retention = Retention {
-                oldest: age_ms.map(|age| TimestampMs(now.0.saturating_sub(age))),
+                oldest: since,
+                recent_from: since
+                    .and_then(|it| log.first_appended_since(tier.start_or_zero(), it)),
                 size_max,
                 untiered,
                 expired: OffsetRange { start, end },
@@ -95,7 +98,8 @@ impl Driver {
         let size = total_size(tier, retention);
         let known = oldest.filter(|it| it.0 == start).map(|it| it.1);
         let mut loaded = Vec::new();
-        if retention.size_max.is_some_and(|max| size > max.0) || known < retention.oldest {
+        let may_be_old = known < retention.oldest && retention.recent_from != Some(start);
+        if retention.size_max.is_some_and(|max| size > max.0) || may_be_old {
             let loading = self.objects().first_directories(tier);
             if let Ok(Ok(directories)) = runtime::timeout(DIRECTORY_TIMEOUT, loading).await {
                 let first = tier.entries(&borrowed(&directories)).first().copied();

@@ -619,6 +619,10 @@ message! {
         pub clock: i64 [0+],
         /// The riverrun release that the sender runs.
         pub release: String [0+],
+        /// The bounds of the time that the sender derives from its own clock, or -1 if it does not
+        /// report them.
+        pub earliest: i64 [0+ tag 0] default (-1),
+        pub latest: i64 [0+ tag 1] default (-1),
     }
 }
 

@@ -4,6 +4,7 @@
 //! responds to each fetch when it has something to report. In a response frame, the records follow
 //! the partition responses in the same order.
 
+use bytes::Bytes;
 use types::TopicId;
 
 use crate::schema::message;
@@ -103,5 +104,8 @@ message! {
         pub stays_open: bool [3+],
         /// The offset after those records, or -1.
         pub records_end: i64 [0+ tag 0] default (-1),
+        /// When the leader's records were appended. Only a first response to a follower that may
+        /// lack some has these times.
+        pub append_times: Bytes [0+ tag 1],
     }
 }

@@ -8,6 +8,7 @@ use crate::support::{Partition, epoch, offset};
 fn retention(size_max: Option<u64>, oldest: Option<i64>, untiered: u64) -> Retention {
     let (start, end) = (offset(0), offset(0));
     Retention {
+        recent_from: None,
         oldest: oldest.map(TimestampMs),
         size_max: size_max.map(ByteCount),
         untiered: ByteCount(untiered),

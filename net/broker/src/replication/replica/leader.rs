@@ -381,6 +381,12 @@ impl ReplicaDriver {
         };
         let mut message = response_message(self.id(), fetch, Some(&response));
         message.size = size;
+        // A follower of a tiered partition may have skipped all records.
+        if !is_established
+            && (fetch.offset < self.log().positions().end || self.partition.tiered().is_some())
+        {
+            message.append_times = self.log().append_times();
+        }
         Some((message, read.chunks))
     }
 

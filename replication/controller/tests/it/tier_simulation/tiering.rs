@@ -141,6 +141,7 @@ impl World {
         let oldest = self.rng.percent(60).then(|| i64::from(self.clock) - age);
         let log = &self.nodes[index].log;
         let retention = Retention {
+            recent_from: None,
             oldest: oldest.map(TimestampMs),
             size_max: size_max.map(ByteCount),
             untiered: ByteCount(log.size_from(tier.end().get())),
