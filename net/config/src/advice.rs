@@ -302,7 +302,10 @@ pub(super) fn in_own_unit(error: NodeConfigError, name: String, written: &str) -
         refusal,
         InvalidValue::Config(ConfigRefusal::NotANumber { .. })
     ) {
-        let word = name.rsplit(['.', '_', '-']).next().map_or_default(str::to_lowercase);
+        let word = name
+            .rsplit(['.', '_', '-'])
+            .next()
+            .map_or_default(str::to_lowercase);
         let example = match unit {
             Unit::Bytes => "a size such as 10GiB",
             Unit::Minutes => "a duration such as 7d, in whole minutes",

@@ -238,7 +238,10 @@ log.retention.check.interval.ms=300000
              such as 7d"
         );
         let range = error("log.roll.hours=-5");
-        assert!(range.starts_with("line 1: log.roll.hours = -5: "), "{range}");
+        assert!(
+            range.starts_with("line 1: log.roll.hours = -5: "),
+            "{range}"
+        );
     }
 
     #[test]

@@ -222,7 +222,7 @@ mod tests {
         let (offsets, now) = (offset(first)..offset(first + 1), TimestampMs(now));
         if !times.extend(offsets.clone(), now) {
             let epoch = LeaderEpoch::new(epoch).unwrap();
-times.begin(offsets, Offset::ZERO, epoch, now, None);
+            times.begin(offsets, Offset::ZERO, epoch, now, None);
         }
     }
 

@@ -74,6 +74,8 @@ pub(crate) struct Broker {
     pub(crate) store: RefCell<Option<Access>>,
     /// The number of active faults that may make the process exit with an error.
     pub(super) excuses: Cell<u32>,
+    /// The errors of the clock in this process and in the next one, in milliseconds.
+    pub(super) clock_errors: Cell<[i64; 2]>,
     /// If set, each process draws whether it speaks only the protocol of release 0.6.0.
     pub(super) versions: RefCell<Option<Rng>>,
     config: RefCell<Option<Arc<NodeConfig>>>,
@@ -91,6 +93,7 @@ impl Broker {
             cluster_port: Cell::new(CLUSTER_PORT),
             store: RefCell::default(),
             excuses: Cell::new(0),
+            clock_errors: Cell::default(),
             versions: RefCell::default(),
             config: RefCell::default(),
             process: RefCell::default(),
@@ -124,6 +127,9 @@ impl Broker {
             }
             Arc::new(settings)
         });
+        let [current, next] = self.clock_errors.get();
+        self.clock_errors.set([next, 0]);
+        self.host.step_wall_clock(next - current);
         let process = Process::new(&config, cluster);
         self.host.set_shards(shards);
         let main = process.main(self.store.borrow().clone());
@@ -142,6 +148,11 @@ impl Broker {
     /// Accepts that the process exits on its own, and that the node then stays down.
     pub(crate) fn leave_down(&self) {
         self.is_started.set(false);
+    }
+
+    /// Returns the number of voters that the node's configuration lists.
+    pub(super) fn voter_count(&self) -> usize {
+        (self.config.borrow().as_ref()).map_or(0, |it| it.quorum_voters.len())
     }
 
     /// Returns whether a fault is active that may make the process exit with an error.

@@ -40,6 +40,7 @@ faults! {
     Blackout: Exit, "All nodes lose power.";
     Stop: Exit, "The node shuts down cleanly.";
     InterruptedStop: Exit, "The power fails during a shutdown.";
+    WrongClock: Exit, "The node is killed, and its next run has a clock that is wrong by weeks.";
     Pause: Stall, "The process freezes.";
     HungShard: Stall, "One shard freezes.";
     HungDisk: Stall, "No disk operation completes.";
@@ -91,7 +92,9 @@ pub(crate) enum Class {
 impl Fault {
     /// Returns whether the fault needs a second node.
     pub(crate) fn needs_peer(self) -> bool {
-        self.is_of_links() || self == Self::BlockedPort || self.is_damage()
+        self.is_of_links()
+            || matches!(self, Self::BlockedPort | Self::WrongClock)
+            || self.is_damage()
     }
 
     /// Returns whether the fault applies to the links of its injection.
@@ -132,7 +135,7 @@ impl Fault {
         match self {
             Self::Reset | Self::Blackout => 0,
             Self::Stop | Self::InterruptedStop => 500,
-            Self::Kill | Self::PowerFailure => 1_500,
+            Self::Kill | Self::PowerFailure | Self::WrongClock => 1_500,
             Self::Pause | Self::FewDescriptors => 2_000,
             Self::Partition => 3_000,
             // The other nodes take seconds to notice these.

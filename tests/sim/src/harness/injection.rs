@@ -110,7 +110,16 @@ impl Cluster {
         let lacks_peer = fault.needs_peer() && self.nodes().count() == 1;
         self.is_rebuilding.update(|it| it && !self.is_healthy());
         let lacks_copy = self.has_lost_data.get() || self.is_rebuilding.get();
+        if fault == Fault::WrongClock && !self.can_outvote_clock() {
+            return false;
+        }
         !(lacks_peer || (fault.is_damage() && (lacks_copy || self.has_decay())))
+    }
+
+    /// Returns whether most voters keep the right time if one more node starts with a wrong clock.
+    fn can_outvote_clock(&self) -> bool {
+        let mut nodes = self.nodes().map(|it| it.1);
+        nodes.all(|it| it.clock_errors.get() == [0; 2] && it.voter_count() >= 3)
     }
 
     /// Draws the details of a fault.
@@ -216,6 +225,7 @@ impl Cluster {
             | Fault::FlippedBits
             | Fault::BadSectors
             | Fault::Kill
+            | Fault::WrongClock
             | Fault::PowerFailure
             | Fault::Blackout
             | Fault::Stop
@@ -239,6 +249,12 @@ impl Cluster {
         let mut down = vec![node];
         match fault {
             Fault::Kill => self.crash(node, Crash::Process),
+            Fault::WrongClock => {
+                self.crash(node, Crash::Process);
+                let error_ms = self.fork_rng().pick(&[-30, 8, 30]) * 86_400_000;
+                let errors = &self.node(node).clock_errors;
+                errors.update(|[current, _]| [current, error_ms]);
+            }
             Fault::PowerFailure => self.crash(node, Crash::Power),
             Fault::Blackout => {
                 let others = self.others(node).into_iter();

@@ -29,6 +29,7 @@ use crate::harness::link::Link;
 use crate::harness::settings::{Directories, FIRST_DIRECTORY, draw_config};
 use crate::rng::Rng;
 
+mod append_times;
 mod clock_jumps;
 mod deadlines;
 mod empty_starts;

@@ -1,5 +1,5 @@
 //! Jumps of the wall clock that exceed every retention time. A brief one must delete nothing, and a
-//! lasting one must be followed.
+//! lasting one must be followed, also if it happens between two runs of a node.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::NodeConfig;
 use record::{BatchBuilder, Compression, NewRecord};
 use runtime::clock_jumps::{self, Mutant};
-use runtime::sim::Crash;
+use runtime::sim::{Crash, DiskImage};
 use types::{NodeId, ProducerId, TimestampMs};
 use wire::Call;
 use wire::messages::describe_configs::RESOURCE_TOPIC;
@@ -42,6 +42,10 @@ const SETTINGS: [&str; 5] = [
 impl Run {
     /// Starts nodes that check often for what has expired, and creates both topics.
     fn with_quick_expiry(seed: u64, count: i32) -> Checked<Self> {
+        Self::with_quick_expiry_and(seed, count, &[])
+    }
+
+    pub(super) fn with_quick_expiry_and(seed: u64, count: i32, more: &[&str]) -> Checked<Self> {
         let rng = Rng::new(seed);
         let mut cluster = Cluster::with_seed(seed, count, &rng);
         cluster.has_many_shards = false;
@@ -50,7 +54,7 @@ impl Run {
         for (id, node) in cluster.nodes() {
             let mut settings = cluster.membership(id, &voters);
             settings.push(format!("data.dir={FIRST_DIRECTORY}"));
-            settings.extend(SETTINGS.map(str::to_owned));
+            settings.extend(SETTINGS.iter().chain(more).map(|&it| it.to_owned()));
             node.configure(NodeConfig::parse("", &settings).unwrap());
             node.start(2);
         }
@@ -64,7 +68,7 @@ impl Run {
     }
 
     /// Offers a request to the running nodes until `accept` takes the response.
-    fn ask<C: Call, T>(
+    pub(super) fn ask<C: Call, T>(
         &self,
         request: &C,
         accept: impl Fn(C::Response) -> Option<T>,
@@ -244,6 +248,78 @@ fn lasting_jump() -> Checked {
     check("after the hour", &lost, &["records", "producer", "offset"])
 }
 
+/// Starts a standalone node twice with a wrong clock. Even seeds have it ahead, and odd ones behind.
+fn wrong_start(seed: u64) -> Checked {
+    let run = Run::with_quick_expiry(seed, 1)?;
+    let by_ms = if seed.is_multiple_of(2) { 30 } else { -30 } * DAY_MS;
+    run.store_state(TOPIC)?;
+    let mut lost = Vec::new();
+    for (number, step_ms) in [by_ms, 0, -by_ms].into_iter().enumerate() {
+        if seed < 2 {
+            run.stop(1)?;
+        } else {
+            run.cluster.crash(NodeId(1), Crash::Power);
+        }
+        run.step_clocks(step_ms);
+        run.cluster.start_all();
+        run.heal()?;
+        if number == 0 {
+            run.store_state(LATE)?;
+        }
+        run.simulation().run_for(Duration::from_secs(5));
+        for name in [TOPIC, LATE] {
+            run.write_as(name, 2 + i64::try_from(number).unwrap())?;
+            lost.extend(run.losses(name)?);
+        }
+    }
+    check("after a start with a wrong clock", &lost, &[])
+}
+
+/// A node stays down for a month, and then never runs for an hour.
+fn short_runs() -> Checked {
+    let run = Run::with_quick_expiry(1, 1)?;
+    run.store_state(TOPIC)?;
+    for (down_ms, minutes, expected) in [(30 * DAY_MS, 40, false), (DAY_MS / 2, 22, true)] {
+        run.stop(1)?;
+        run.step_clocks(down_ms);
+        run.cluster.start_all();
+        run.simulation().run_for(Duration::from_mins(minutes));
+        let is_deleted = run.losses(TOPIC)?.contains(&"records");
+        if is_deleted != expected {
+            return fail(CLOCK, format!("deleted={is_deleted} after short runs"));
+        }
+    }
+    Ok(())
+}
+
+/// A node that knows no earlier time comes to lead with a wrong clock, which is never corrected.
+fn wrong_clock_on_new_disk(by_ms: i64) -> Checked {
+    let run = Run::with_quick_expiry(1, 3)?;
+    let restart = |node, change: &dyn Fn()| {
+        run.cluster.crash(node, Crash::Process);
+        run.simulation().run_for(Duration::from_secs(5));
+        change();
+        run.cluster.start(node);
+        run.heal()
+    };
+    run.store_state(TOPIC)?;
+    restart(NodeId(1), &|| {
+        let host = run.cluster.host(NodeId(1));
+        host.restore_disk(&DiskImage::default());
+        host.step_wall_clock(by_ms);
+    })?;
+    for other in [2, 3] {
+        restart(NodeId(other), &|| ())?;
+    }
+    assert_eq!(run.leader(1), Some(NodeId(1)));
+    run.store_state(LATE)?;
+    run.simulation().run_for(Duration::from_secs(5));
+    // The other nodes now judge the times that it has stored.
+    restart(NodeId(1), &|| ())?;
+    let lost = [run.losses(TOPIC)?, run.losses(LATE)?].concat();
+    check("with one wrong clock", &lost, &[])
+}
+
 /// Returns the violation of a run with a mutant.
 fn violation(mutant: Mutant, run: impl FnOnce() -> Checked) -> String {
     clock_jumps::choose(Some(mutant));
@@ -337,6 +413,38 @@ fn a_brief_jump_does_not_move_the_earliest_timestamp_that_is_accepted() -> Check
 #[test]
 fn a_lasting_jump_of_the_clock_is_followed_after_an_hour() -> Checked {
     lasting_jump()
+}
+
+#[test]
+fn a_wrong_clock_at_a_start_deletes_nothing() -> Checked {
+    (0..4).try_for_each(wrong_start)
+}
+
+#[test]
+fn a_node_that_restarts_often_follows_its_clock_after_an_hour_in_all() -> Checked {
+    short_runs()
+}
+
+#[test]
+fn most_voters_overrule_the_clock_of_a_node_with_a_new_disk() -> Checked {
+    wrong_clock_on_new_disk(30 * DAY_MS)?;
+    wrong_clock_on_new_disk(-30 * DAY_MS)
+}
+
+#[test]
+fn the_mutants_of_wrong_clocks_at_a_start_are_caught() {
+    for seed in 0..2 {
+        let found = violation(Mutant::StartBelieved, || wrong_start(seed));
+        for part in ["records", "producer", "transactional ID"] {
+            assert!(found.contains(part), "{found}");
+        }
+    }
+    let found = violation(Mutant::RestartRenewsDoubt, short_runs);
+    assert!(found.contains("deleted=false"), "{found}");
+    let found = violation(Mutant::VotesIgnored, || {
+        wrong_clock_on_new_disk(30 * DAY_MS)
+    });
+    assert!(found.contains("records"), "{found}");
 }
 
 #[test]

@@ -136,7 +136,9 @@ impl Plan {
             Fault::SlowSyncs => &["slow_disk", "hung_disk"],
             Fault::HungShard => &["hung_shard"],
             Fault::BlockedPort => &["no_metadata"],
-            Fault::Partition | Fault::Kill | Fault::PowerFailure => &["no_heartbeat"],
+            Fault::Partition | Fault::Kill | Fault::PowerFailure | Fault::WrongClock => {
+                &["no_heartbeat"]
+            }
             _ => &[],
         }
     }

@@ -97,6 +97,12 @@ pub(crate) const FAULTS: Faults<Plan> = Faults {
             reason: "Not in runs with retention by time, which would rightly delete records before \
                      they expire by the clients' clock.",
         },
+        Exclusion {
+            faults: |it| it == Fault::WrongClock,
+            when: Some(|plan| (plan.topics.iter()).any(|it| it.cleanup == Cleanup::Retention)),
+            reason: "Not in runs with retention by time, which rightly pauses if the operator leaves \
+                     too few voters to outvote the clock.",
+        },
     ],
 };
 

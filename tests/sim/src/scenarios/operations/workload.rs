@@ -108,10 +108,13 @@ impl Producer {
     }
 
     async fn run(mut self) {
+        // Some producers import old events, which must stay as long as new ones.
+        let age_ms = self.caller.rng.pick(&[0, 0, 30 * 86_400_000]);
         while !self.caller.state.context.is_finishing() && !self.partition.is_doomed.get() {
-            let timestamp = runtime::wall_clock();
+            let now = runtime::wall_clock();
+            let timestamp = TimestampMs(now.0 - age_ms);
             let count = self.caller.rng.pick(&[1, 1, 2, 3]);
-            let records: Vec<Record> = (0..count).map(|_| self.next_record(timestamp)).collect();
+            let records: Vec<Record> = (0..count).map(|_| self.next_record(now)).collect();
             while !self.partition.is_doomed.get()
                 && self.attempt(&records, timestamp).await.is_none()
             {
@@ -130,7 +133,7 @@ impl Producer {
     }
 
     /// Returns a record that creates, overwrites or deletes a key.
-    fn next_record(&mut self, timestamp: TimestampMs) -> Record {
+    fn next_record(&mut self, now: TimestampMs) -> Record {
         let number = self.records_made;
         self.records_made += 1;
         let rng = &mut self.caller.rng;
@@ -143,7 +146,7 @@ impl Producer {
             }
         };
         let record = Record { key, value };
-        self.partition.ledger.borrow_mut().send(record, timestamp.0);
+        self.partition.ledger.borrow_mut().send(record, now.0);
         record
     }
 

@@ -262,6 +262,26 @@ fn local_retention_checks_an_object_again_after_a_long_wait_for_the_next() {
 }
 
 #[test]
+fn tiered_records_with_old_timestamps_expire_by_their_append_also_after_a_move() {
+    let mut run = tiered(3);
+    run.age_ms = 30 * 86_400_000;
+    run.set(LOCAL_RETENTION, "10000");
+    run.set("retention.ms", "60000");
+    run.write(4);
+    let [first, second] = run.pair();
+    run.pass(8);
+    assert_eq!(run.local_start(first), 0);
+    run.pass(12);
+    assert_eq!(run.local_start(first), 4);
+    run.move_off(first);
+    run.kill(second);
+    run.pass(30);
+    assert_eq!(run.tier().start_or_zero().get(), 0);
+    run.pass(15);
+    assert_eq!(run.tier().start_or_zero().get(), 4);
+}
+
+#[test]
 fn local_retention_keeps_its_progress_with_slow_downloads() {
     let mut run = tiered(1);
     run.write(100);

@@ -50,6 +50,8 @@ pub(super) struct Fixture {
     pub(super) transaction: Option<Producer>,
     /// The same producer, with the epoch that the end of its last transaction has given it.
     pub(super) next_transaction: Option<Producer>,
+    /// The age of the timestamps that records get.
+    pub(super) age_ms: i64,
     rng: Rng,
 }
 
@@ -88,6 +90,7 @@ impl Fixture {
             bucket: Rc::new(Bucket::new(Conditions::default(), rng.fork())),
             transaction: None,
             next_transaction: None,
+            age_ms: 0,
             rng,
         };
         for node in fixture.cluster.ids() {
@@ -314,8 +317,9 @@ impl Fixture {
         if let Some(producer) = self.transaction {
             batch = batch.with_producer(producer).transactional();
         }
+        let now = self.simulation().block_on(async { runtime::wall_clock() });
         let record = NewRecord {
-            timestamp: self.simulation().block_on(async { runtime::wall_clock() }),
+            timestamp: types::TimestampMs(now.0 - self.age_ms),
             key: Some(&[key]),
             value,
             headers: &[],

@@ -400,7 +400,7 @@ impl Run {
                 self.begin(Cause::Disconnect(node.0));
             }
         }
-        if fault == Fault::ClockJump {
+        if matches!(fault, Fault::ClockJump | Fault::WrongClock) {
             self.shared.faults.borrow_mut().move_clock();
         }
         self.disturb(&cluster, injection)?;

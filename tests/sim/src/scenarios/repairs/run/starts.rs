@@ -23,7 +23,14 @@ const REBUILD: &str = "rebuild";
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 /// The files that a start can do without.
-const HINTS: [&str; 4] = ["clean", "stopped", "registered", "sole-leaders"];
+const HINTS: [&str; 6] = [
+    "clean",
+    "stopped",
+    "registered",
+    "sole-leaders",
+    "clock",
+    "append-times",
+];
 
 impl Run {
     pub(super) fn execute_starts(&mut self, moves_young_log: bool) -> Checked {
