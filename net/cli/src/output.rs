@@ -5,9 +5,11 @@ use std::fmt::{self, Write as _};
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
+use std::time::Duration;
 
 use broker::causes::with_causes;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use serde_json::Value;
 
 use crate::args::OutputFormat;
@@ -49,6 +51,13 @@ impl Stdout {
     /// next write.
     pub(crate) fn check_reader(&self) -> Result<(), OutputError> {
         Ok(check_reader(self.0.get_ref().as_fd())?)
+    }
+
+    /// Waits up to `wait`, and returns whether a write would begin or fail at once.
+    pub(crate) fn is_writable(&self, wait: Duration) -> bool {
+        let mut fds = [PollFd::new(self.0.get_ref(), PollFlags::OUT)];
+        let wait = Timespec::try_from(wait).unwrap_or_default();
+        !matches!(poll(&mut fds, Some(&wait)), Ok(0) | Err(Errno::INTR))
     }
 
     pub(crate) fn flush(&mut self) -> Result<(), OutputError> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use types::TopicId;
 use wire::messages::share_acknowledge::{
-    ACCEPT, AcknowledgementBatch, GAP, Partition, RELEASE, Topic,
+    ACCEPT, AcknowledgementBatch, GAP, Partition, RELEASE, RENEW, Topic,
 };
 use wire::messages::share_fetch::PartitionResponse;
 use wire::messages::topic::by_topic;
@@ -48,6 +48,18 @@ impl Acknowledgements {
             Verdict::Accept => ACCEPT,
             Verdict::Release => RELEASE,
         };
+        self.push(delivery, kind);
+    }
+
+    pub(crate) fn renew(&mut self, delivery: &Delivery) {
+        self.push(delivery, RENEW);
+    }
+
+    pub(crate) fn has_renewal(&self) -> bool {
+        self.0.values().flatten().any(|it| it.2 == RENEW)
+    }
+
+    fn push(&mut self, delivery: &Delivery, kind: i8) {
         let offset = delivery.record.offset.get();
         let id = (delivery.topic_id, delivery.record.partition);
         self.0.entry(id).or_default().push((offset, offset, kind));

@@ -3,6 +3,7 @@
 
 mod acls;
 mod apply;
+mod blocked_output;
 mod clusters;
 mod configs;
 mod exit;

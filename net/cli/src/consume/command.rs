@@ -1,7 +1,8 @@
 //! Reads the partitions that the arguments select, or those that a consumer group assigns.
 //!
 //! In a group, only printed records are committed. Each record is flushed to standard output before
-//! the next one is requested, because the consumer may commit it from then on.
+//! the next one is requested, because the consumer may commit it from then on. While the output is
+//! blocked, a second thread keeps the membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
@@ -17,6 +18,7 @@ use wire::api::ApiKey;
 
 use super::args::Consume;
 use super::bounds::Bounds;
+use super::keeper::Kept;
 use super::plan::Plan;
 use super::position::Position;
 use super::printer::{IDLE_WAIT, Printer};
@@ -46,8 +48,15 @@ pub(crate) fn run(mut args: Consume) -> Result<(), Failure> {
     let args = &args;
     let logs = find_logs(args, &mut cluster)?;
     if let Some(group) = &args.group {
-        return GroupReader::join((args, group), bounds.start(), cluster, logs, stdout)?
-            .run(&interrupt);
+        let mut consumer = join((args, group), bounds.start(), cluster, &logs)?;
+        let now = consumer.cluster().now();
+        let reader = GroupReader {
+            args,
+            printer: Printer::new(args, stdout, Progress::silent(now), now),
+            logs,
+            finished: BTreeSet::new(),
+        };
+        return reader.run(consumer, &interrupt);
     }
     if let Some(group) = &args.share_group {
         warn_of_deleted_jobs(&mut cluster, group, &logs);
@@ -272,10 +281,47 @@ struct OffsetWithGroup {
     group: String,
 }
 
+/// Starts joining the group.
+fn join(
+    (args, group): (&Consume, &str),
+    start: Position,
+    mut cluster: Cluster,
+    logs: &Logs<'_>,
+) -> Result<GroupConsumer, Failure> {
+    let Position::Absolute(start @ (Start::Beginning | Start::End | Start::Since(_))) = start
+    else {
+        let group = group.to_owned();
+        return Err(OffsetWithGroup { group }.into());
+    };
+    // Fail early if the broker does not support groups, because the member would retry forever.
+    cluster.version(Peer::Any, ApiKey::FindCoordinator)?;
+    let options = ConsumerOptions {
+        // Retention may have deleted the records at the committed offset.
+        out_of_range: match start {
+            Start::End => OutOfRange::End,
+            _ => OutOfRange::Beginning,
+        },
+        isolation: args.isolation.into(),
+        ..ConsumerOptions::default()
+    };
+    let target = args.bootstrap.target()?;
+    let topics: Vec<&str> = logs.keys().copied().collect();
+    let addresses: Vec<&str> = target.addresses.iter().map(String::as_str).collect();
+    Ok(GroupConsumer::connect(
+        &addresses,
+        cluster.options(),
+        MemberOptions::new(group, &topics),
+        options,
+        start,
+    )?)
+}
+
+const REMOVAL_WARNING: &str = "warning: the group has removed this member, which joins it again; the \
+                               records since its last commit may be printed twice";
+
 /// Reads the partitions that a consumer group assigns to this member.
 struct GroupReader<'a> {
     args: &'a Consume,
-    consumer: GroupConsumer,
     printer: Printer<'a>,
 
     /// The offset range of each partition when the command started.
@@ -284,106 +330,90 @@ struct GroupReader<'a> {
     finished: BTreeSet<PartitionKey>,
 }
 
-impl<'a> GroupReader<'a> {
-    /// Starts joining the group. `logs` holds the current offset range of each partition.
-    pub(super) fn join(
-        (args, group): (&'a Consume, &str),
-        start: Position,
-        mut cluster: Cluster,
-        logs: Logs<'a>,
-        stdout: Stdout,
-    ) -> Result<Self, Failure> {
-        let Position::Absolute(start @ (Start::Beginning | Start::End | Start::Since(_))) = start
-        else {
-            let group = group.to_owned();
-            return Err(OffsetWithGroup { group }.into());
-        };
-        // Fail early if the broker does not support groups, because the member would retry forever.
-        cluster.version(Peer::Any, ApiKey::FindCoordinator)?;
-        let options = ConsumerOptions {
-            // Retention may have deleted the records at the committed offset.
-            out_of_range: match start {
-                Start::End => OutOfRange::End,
-                _ => OutOfRange::Beginning,
-            },
-            isolation: args.isolation.into(),
-            ..ConsumerOptions::default()
-        };
-        let target = args.bootstrap.target()?;
-        let topics: Vec<&str> = logs.keys().copied().collect();
-        let addresses: Vec<&str> = target.addresses.iter().map(String::as_str).collect();
-        let mut consumer = GroupConsumer::connect(
-            &addresses,
-            cluster.options(),
-            MemberOptions::new(group, &topics),
-            options,
-            start,
-        )?;
-        let now = consumer.cluster().now();
-        Ok(Self {
-            args,
-            consumer,
-            printer: Printer::new(args, stdout, Progress::silent(now), now),
-            logs,
-            finished: BTreeSet::new(),
-        })
-    }
-
+impl GroupReader<'_> {
     /// Prints records until done, an error occurs or a signal arrives. Then commits the printed
     /// records and leaves the group.
-    pub(super) fn run(mut self, interrupt: &Interrupt) -> Result<(), Failure> {
-        let read = self.print_all(interrupt);
-        let cluster = self.consumer.cluster();
-        let read = read.map_err(|failure| explain(self.args, cluster, failure));
-        let closed = self.consumer.close();
+    fn run(mut self, consumer: GroupConsumer, interrupt: &Interrupt) -> Result<(), Failure> {
+        let (mut consumer, read) = Kept::run(consumer, GroupConsumer::keep_alive, |consumer| {
+            let read = self.print_all(consumer, interrupt);
+            self.print_warnings(consumer);
+            read
+        });
+        let read = read.map_err(|failure| explain(self.args, consumer.cluster(), failure));
+        let closed = consumer.close();
         read?;
         Ok(closed?)
     }
 
-    fn print_all(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
+    fn print_all(
+        &mut self,
+        consumer: &Kept<GroupConsumer>,
+        interrupt: &Interrupt,
+    ) -> Result<(), Failure> {
         let mut reported = None;
-        while !interrupt.is_requested() && !self.is_done() {
-            let next = self.consumer.next_record(IDLE_WAIT);
-            while let Some(reset) = self.consumer.take_reset() {
-                self.printer.note(&reset_warning(&reset));
-            }
+        while !interrupt.is_requested() && !self.is_done(&consumer.lock()) {
+            let next = consumer.lock().next_record(IDLE_WAIT);
             if let Some(record) = next? {
-                self.handle_record(&record)?;
+                self.handle_record(consumer, &record, interrupt)?;
                 continue;
             }
+            self.print_warnings(consumer);
             // A refusal without a message is a normal part of an election.
-            let reason = (self.consumer.lookup_refusal()).and_then(|it| it.message.as_ref());
-            if let Some(reason) = reason.filter(|it| Some(*it) != reported.as_ref()) {
+            let refusal = consumer.lock().lookup_refusal().cloned();
+            let reason = refusal.and_then(|it| it.message);
+            if let Some(reason) = reason.filter(|it| Some(it) != reported.as_ref()) {
                 self.printer
                     .note(&format!("waiting for the group's coordinator: {reason}"));
-                reported = Some(reason.clone());
+                reported = Some(reason);
             }
-            self.printer.check_idle(self.consumer.cluster())?;
+            self.printer.check_idle(consumer.lock().cluster())?;
         }
         Ok(())
     }
 
-    fn is_done(&self) -> bool {
-        self.printer.is_count_reached() || (self.args.exit && self.is_caught_up())
+    fn print_warnings(&self, consumer: &Kept<GroupConsumer>) {
+        let mut consumer = consumer.lock();
+        let was_removed = consumer.take_removal();
+        let resets: Vec<Reset> = std::iter::from_fn(|| consumer.take_reset()).collect();
+        drop(consumer);
+        if was_removed {
+            self.printer.note(REMOVAL_WARNING);
+        }
+        for reset in resets {
+            self.printer.note(&reset_warning(&reset));
+        }
+    }
+
+    fn is_done(&self, consumer: &GroupConsumer) -> bool {
+        self.printer.is_count_reached() || (self.args.exit && self.is_caught_up(consumer))
     }
 
     /// Returns whether the consumer has caught up, or has printed everything that its partitions
     /// held at the start. The second condition ends the command even if producers keep writing.
-    fn is_caught_up(&self) -> bool {
-        let assigned = self.consumer.assignment();
+    fn is_caught_up(&self, consumer: &GroupConsumer) -> bool {
+        let assigned = consumer.assignment();
         let is_printed = |key: &PartitionKey| self.finished.contains(key);
         let has_all = !assigned.is_empty() && assigned.iter().all(is_printed);
-        has_all || self.consumer.is_at_end()
+        has_all || consumer.is_at_end()
     }
 
-    fn handle_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
+    fn handle_record(
+        &mut self,
+        consumer: &Kept<GroupConsumer>,
+        record: &ConsumedRecord,
+        interrupt: &Interrupt,
+    ) -> Result<(), Failure> {
+        if !self.await_output(consumer, interrupt) {
+            consumer.lock().discard_last_record();
+            return Ok(());
+        }
         let printed = self.printer.print(record);
         if let Err(failed) = printed.and_then(|()| Ok(self.printer.flush()?)) {
             // The record was not printed, so leave it uncommitted for the next member.
-            self.consumer.discard_last_record();
+            consumer.lock().discard_last_record();
             return Err(failed);
         }
-        let now = self.consumer.cluster().now();
+        let now = consumer.lock().cluster().now();
         self.printer.on_records(now, 0);
         let log = self.logs.get(&*record.topic);
         let end = log.and_then(|log| Some(log.get(&record.partition)?.end));
@@ -392,6 +422,22 @@ impl<'a> GroupReader<'a> {
                 .insert((record.topic.to_string(), record.partition));
         }
         Ok(())
+    }
+
+    /// Waits until the output takes the last record, and returns whether to print it. Until its
+    /// first byte is written, a rebalance can give the record to another member without repeating it.
+    fn await_output(&self, consumer: &Kept<GroupConsumer>, interrupt: &Interrupt) -> bool {
+        loop {
+            self.print_warnings(consumer);
+            let is_ready = self.printer.is_ready();
+            let mut consumer = consumer.lock();
+            if !consumer.owns_last_record() || interrupt.is_requested() {
+                return false;
+            } else if is_ready {
+                consumer.begin_last_record();
+                return true;
+            }
+        }
     }
 }
 

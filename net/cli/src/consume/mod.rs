@@ -9,6 +9,7 @@ mod command;
 mod format;
 mod frame;
 mod json;
+mod keeper;
 mod plan;
 mod position;
 mod printer;

@@ -96,6 +96,11 @@ impl<'a> Printer<'a> {
         self.stdout.flush()
     }
 
+    /// Waits up to [`IDLE_WAIT`], and returns whether the output takes more.
+    pub(super) fn is_ready(&self) -> bool {
+        self.stdout.is_writable(IDLE_WAIT)
+    }
+
     /// Prints a message to standard error.
     pub(super) fn note(&self, text: &str) {
         self.progress.note(text);

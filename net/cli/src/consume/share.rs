@@ -1,13 +1,16 @@
-//! Prints records as a member of a share group, and accepts each once it is flushed.
+//! Prints records as a member of a share group, and accepts each once it is flushed. While the
+//! output is blocked, a second thread keeps the membership and renews the locks.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use client::blocking::{Admin, Cluster, ShareConsumer, ShareOptions};
 use client::consumer::ConsumerOptions;
-use client::share::Verdict;
+use client::share::{Delivery, Verdict};
 use types::ErrorCode;
 
 use super::args::Consume;
+use super::keeper::Kept;
 use super::printer::Printer;
 use crate::connect::{describe_error, partitions_of, refusal_code};
 use crate::failure::Failure;
@@ -25,6 +28,24 @@ const FETCH_WAIT: Duration = Duration::from_millis(250);
 /// lag is unknown. Kafka reports none before the first acknowledgement.
 const UNKNOWN_LAG_WAIT: Duration = Duration::from_secs(6);
 
+struct Worker {
+    consumer: ShareConsumer,
+    /// The records that are locked for this member, and not printed yet.
+    unprinted: VecDeque<Delivery>,
+    /// Why their locks could not be renewed, until that is reported.
+    renewal_failure: Option<client::Error>,
+}
+
+impl Worker {
+    fn keep_alive(&mut self) {
+        if let Err(error) = self.consumer.keep_alive(self.unprinted.iter()) {
+            // Printing them would repeat what the next holder prints.
+            self.unprinted.clear();
+            self.renewal_failure = Some(error);
+        }
+    }
+}
+
 pub(super) fn run(
     (args, group): (&Consume, &str),
     cluster: Cluster,
@@ -38,45 +59,60 @@ pub(super) fn run(
         is_batch_optimized: false,
         fetch_size: ConsumerOptions::default().fetch_size,
     };
-    let mut consumer = ShareConsumer::new(cluster, options)?;
+    let worker = Worker {
+        consumer: ShareConsumer::new(cluster, options)?,
+        unprinted: VecDeque::new(),
+        renewal_failure: None,
+    };
     let printer = Printer::new(args, stdout, Progress::silent(now), now);
-    let read = print_all((args, group), &mut consumer, printer, interrupt);
-    let closed = consumer.close();
+    let (worker, read) = Kept::run(worker, Worker::keep_alive, |worker| {
+        print_all((args, group), worker, printer, interrupt)
+    });
+    let closed = worker.consumer.close();
     read?;
     closed.map_err(|error| not_accepted(&error).into())
 }
 
 fn print_all(
     (args, group): (&Consume, &str),
-    consumer: &mut ShareConsumer,
+    worker: &Kept<Worker>,
     mut printer: Printer<'_>,
     interrupt: &Interrupt,
 ) -> Result<(), Failure> {
-    let mut active_at = consumer.cluster().now();
+    let mut active_at = worker.lock().consumer.cluster().now();
+    let mut fetch_max = RECORDS_MAX;
     while !interrupt.is_requested() && !printer.is_count_reached() {
-        let left = args.count.map_or(u64::MAX, |it| it - printer.count());
-        let records_max = u16::try_from(left).map_or(RECORDS_MAX, |it| it.min(RECORDS_MAX));
-        let deliveries = match consumer.poll(records_max.into(), FETCH_WAIT) {
-            Err(error) if refusal_code(&error) == Some(ErrorCode::GroupIdNotFound) => {
-                return Err(format!("{group} is not a share group").into());
-            }
-            result => result?,
-        };
-        if let Some(error) = consumer.take_ack_failure() {
+        let ack_failure = worker.lock().consumer.take_ack_failure();
+        if let Some(error) = ack_failure {
             printer.note(&not_accepted(&error));
         }
-        // Before Kafka 4.2, a broker can send more records than were asked for.
-        for delivery in deliveries.iter().take(records_max.into()) {
-            printer.print(&delivery.record)?;
-            printer.flush()?;
-            consumer.acknowledge(delivery, Verdict::Accept);
+        let renewal_failure = worker.lock().renewal_failure.take();
+        if let Some(error) = renewal_failure {
+            let reason = describe_error(&error);
+            printer.note(&format!(
+                "the unprinted records return to the queue: {reason}"
+            ));
+            // Without renewals, records that wait for a slow output would use up their attempts.
+            fetch_max = 1;
         }
-        let cluster = consumer.cluster();
-        if !deliveries.is_empty() {
-            active_at = cluster.now();
+        if !printer.is_ready() || print_next(worker, &mut printer)? {
+            active_at = worker.lock().consumer.cluster().now();
             printer.on_records(active_at, 0);
             continue;
         }
+        let left = args.count.map_or(u64::MAX, |it| it - printer.count());
+        let records_max = u16::try_from(left).map_or(fetch_max, |it| it.min(fetch_max));
+        let worker = &mut *worker.lock();
+        worker.unprinted = match worker.consumer.poll(records_max.into(), FETCH_WAIT) {
+            Err(error) if refusal_code(&error) == Some(ErrorCode::GroupIdNotFound) => {
+                return Err(format!("{group} is not a share group").into());
+            }
+            result => result?.into(),
+        };
+        if !worker.unprinted.is_empty() {
+            continue;
+        }
+        let cluster = worker.consumer.cluster();
         printer.check_idle(cluster)?;
         // The idle check reports a cluster that stays unreachable.
         if args.exit
@@ -91,6 +127,19 @@ fn print_all(
         }
     }
     Ok(())
+}
+
+/// Prints and accepts the next locked record, and returns whether there was one.
+fn print_next(worker: &Kept<Worker>, printer: &mut Printer<'_>) -> Result<bool, Failure> {
+    let Some(delivery) = worker.lock().unprinted.front().cloned() else {
+        return Ok(false);
+    };
+    printer.print(&delivery.record)?;
+    printer.flush()?;
+    let mut worker = worker.lock();
+    worker.unprinted.pop_front();
+    worker.consumer.acknowledge(&delivery, Verdict::Accept);
+    Ok(true)
 }
 
 fn not_accepted(error: &client::Error) -> String {

@@ -25,8 +25,8 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A group consumer that runs on the caller's thread. Heartbeats are only sent while the caller
-/// polls for records, so a caller that does not poll within the session timeout is removed from the
-/// group.
+/// polls for records or calls [`Self::keep_alive`], so a caller that does neither within the session
+/// timeout is removed from the group.
 ///
 /// A record counts as consumed once the caller requests the next one. Consumed offsets are
 /// committed on a rebalance, every five seconds, and on close.
@@ -54,6 +54,8 @@ pub struct GroupConsumer {
     commit_next: Monotonic,
     /// The error of the last commit. The affected records will be consumed again by some member.
     commit_refusal: Option<BrokerError>,
+    /// The error that [`Self::keep_alive`] has met, until the next poll returns it.
+    failure: Option<Error>,
 }
 
 impl GroupConsumer {
@@ -84,6 +86,7 @@ impl GroupConsumer {
             moved: BTreeSet::new(),
             commit_next: Monotonic::ZERO,
             commit_refusal: None,
+            failure: None,
         })
     }
 
@@ -91,6 +94,7 @@ impl GroupConsumer {
     /// coordinator has rejected this member.
     pub fn next_record(&mut self, wait: Duration) -> Result<Option<ConsumedRecord>, Error> {
         self.mark_consumed();
+        self.failure.take().map_or(Ok(()), Err)?;
         let until = self.cluster.now().after(wait);
         loop {
             self.drive(Duration::ZERO)?;
@@ -117,10 +121,37 @@ impl GroupConsumer {
         }
     }
 
+    /// Sends the heartbeats and commits that are due, and takes part in a rebalance. The last
+    /// returned record does not count as consumed by this.
+    pub fn keep_alive(&mut self) {
+        if self.failure.is_none() {
+            self.failure = self.drive(Duration::ZERO).err();
+        }
+    }
+
+    /// Returns whether the last returned record is still this member's to process. Otherwise its
+    /// partition was revoked meanwhile, and the next owner gets the record.
+    pub fn owns_last_record(&self) -> bool {
+        self.returned.is_some()
+    }
+
+    /// Makes a rebalance wait until the next poll, because the caller cannot abandon the last
+    /// returned record any more.
+    pub fn begin_last_record(&mut self) {
+        self.member.set_busy(true);
+    }
+
+    /// Returns whether the coordinator has removed the member since the last call. The records
+    /// since its last commit are then consumed again.
+    pub fn take_removal(&mut self) -> bool {
+        self.member.take_removal()
+    }
+
     /// Commits the consumed offsets, including the last returned record, and leaves the group.
     /// Fails if the coordinator rejects the commit or does not confirm it in time.
     pub fn close(mut self) -> Result<(), Error> {
         self.mark_consumed();
+        self.failure.take().map_or(Ok(()), Err)?;
         self.commit_refusal = None;
         if let Some((group, id)) = self.member.blocked_in_rebalance() {
             // There is nothing to commit, because the member's partitions were revoked before it
@@ -172,6 +203,7 @@ impl GroupConsumer {
 
     fn mark_consumed(&mut self) {
         self.consumed.extend(self.returned.take());
+        self.member.set_busy(false);
     }
 
     /// Makes resets count even if no record follows them. No record may be buffered, or the commit
@@ -306,6 +338,7 @@ impl GroupConsumer {
             self.consumer.unassign(&key.0, key.1);
             self.consumed.remove(key);
             self.moved.remove(key);
+            self.returned.take_if(|it| it.0 == *key);
         }
     }
 }

@@ -20,6 +20,9 @@ use crate::share::{Acknowledgements, Delivery, PartitionId, Verdict};
 /// The heartbeat interval of a member without partitions. Kafka assigns none in the first response.
 const UNASSIGNED_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The number of times that a lock is renewed within its duration.
+const RENEWALS: u32 = 3;
+
 #[derive(Clone, Debug)]
 pub struct ShareOptions {
     pub group: String,
@@ -40,7 +43,7 @@ pub struct ShareTotals {
 }
 
 /// A member of a share group that runs on the caller's thread, and sends heartbeats only while it
-/// is polled.
+/// is polled or [kept alive](Self::keep_alive).
 ///
 /// It asks one broker at a time, and never fetches ahead. A record that it acquired without need
 /// would lose one of its delivery attempts when the consumer closes.
@@ -59,6 +62,9 @@ pub struct ShareConsumer {
     acks: Acknowledgements,
     /// The number of fetches since the last one that had records.
     empty_count: usize,
+    /// The group's lock duration, and the time at which the locks were last taken or renewed.
+    lock_duration: Duration,
+    locked_at: Monotonic,
     totals: ShareTotals,
     ack_failure: Option<Error>,
 }
@@ -88,6 +94,8 @@ impl ShareConsumer {
             last: None,
             acks: Acknowledgements::default(),
             empty_count: 0,
+            lock_duration: Duration::ZERO,
+            locked_at: Monotonic::ZERO,
             totals: ShareTotals::default(),
             ack_failure: None,
         })
@@ -110,6 +118,36 @@ impl ShareConsumer {
     /// Notes a verdict on a record of the last poll. The next poll sends it.
     pub fn acknowledge(&mut self, delivery: &Delivery, verdict: Verdict) {
         self.acks.add(delivery, verdict);
+    }
+
+    /// Keeps the membership, and the locks of the last poll's records that have no verdict yet.
+    /// Also sends the verdicts before their locks end. Fails if the locks cannot be renewed.
+    pub fn keep_alive<'a>(
+        &mut self,
+        unfinished: impl Iterator<Item = &'a Delivery>,
+    ) -> Result<(), Error> {
+        // The next poll meets a lasting error again.
+        drop(self.heartbeat());
+        let is_due = self.cluster.now().since(self.locked_at) >= self.lock_duration / RENEWALS;
+        let Some(node) = self.last.filter(|_| is_due) else {
+            return Ok(());
+        };
+        // A refused renewal must not take the verdicts with it.
+        if !self.acks.is_empty() {
+            self.send_acks(node, false);
+        }
+        unfinished.for_each(|it| self.acks.renew(it));
+        if self.acks.is_empty() {
+            return Ok(());
+        }
+        let Some(partitions) = self.sessions.get(&node).map(|it| it.partitions.clone()) else {
+            self.acks = Acknowledgements::default();
+            return Err(Error::NotConnected);
+        };
+        let earlier = self.ack_failure.take();
+        self.locked_at = self.cluster.now();
+        let sent = self.fetch(node, partitions, 0, Duration::ZERO).map(drop);
+        std::mem::replace(&mut self.ack_failure, earlier).map_or(sent, Err)
     }
 
     /// Acquires up to `records_max` records from the next broker, and waits up to `wait` if no
@@ -155,6 +193,7 @@ impl ShareConsumer {
             Duration::ZERO
         };
         (self.last, self.empty_count) = (Some(node), self.empty_count + 1);
+        self.locked_at = self.cluster.now();
         let deliveries = self.fetch(node, partitions, records_max, wait)?;
         if !deliveries.is_empty() {
             self.empty_count = 0;
@@ -237,7 +276,12 @@ impl ShareConsumer {
         if self.last == Some(node) {
             std::mem::swap(&mut acks, &mut self.acks);
         }
-        let request = share_fetch::Request {
+        if session.epoch == EPOCH_OPEN && !acks.is_empty() {
+            // Their session was lost while the caller had the records.
+            acks = Acknowledgements::default();
+            self.ack_failure = Some(Error::NotConnected);
+        }
+        let mut request = share_fetch::Request {
             group_id: Some(self.options.group.clone()),
             member_id: Some(self.member.clone()),
             share_session_epoch: session.epoch,
@@ -250,6 +294,11 @@ impl ShareConsumer {
             topics: acks.topics(partitions.difference(&session.partitions).copied()),
             ..Default::default()
         };
+        if records_max == 0 && acks.has_renewal() {
+            request.is_renew_ack = true;
+            request.min_bytes = 0;
+            request.max_bytes = 0;
+        }
         // A session refuses a repeated request, so the next poll opens a new one instead.
         let fetch = |cluster: &mut Cluster| cluster.call(Peer::Node(node), &request);
         let response = self.cluster.with_retries(Retries::Never, fetch);
@@ -268,6 +317,18 @@ impl ShareConsumer {
             let epoch = session.epoch.checked_add(1).unwrap_or(EPOCH_OPEN + 1);
             self.sessions.insert(node, Session { epoch, partitions });
         }
+        if let Ok(duration @ 1..) = u64::try_from(response.acquisition_lock_timeout_ms) {
+            self.lock_duration = Duration::from_millis(duration);
+        }
+        self.receive(response, acks)
+    }
+
+    /// Returns the records of a response to a request that has carried `acks`.
+    fn receive(
+        &mut self,
+        response: share_fetch::Response,
+        mut acks: Acknowledgements,
+    ) -> Result<Vec<Delivery>, Error> {
         let (mut deliveries, mut failure) = (Vec::new(), None);
         for topic in response.responses {
             let id = topic.topic_id;

@@ -114,6 +114,10 @@ pub struct Member {
     pub(super) lookup_refusal: Option<BrokerError>,
     /// The last error that the member has handled.
     pub(super) refusal: Option<BrokerError>,
+    /// Whether a rebalance must wait for the caller.
+    pub(super) is_busy: bool,
+    /// Whether the coordinator has removed the member since the caller last asked.
+    pub(super) was_removed: bool,
     request_next: u64,
 }
 
@@ -135,6 +139,8 @@ impl Member {
             in_flight: None,
             paused_until: Monotonic::ZERO,
             heartbeat_next: Monotonic::ZERO,
+            is_busy: false,
+            was_removed: false,
             request_next: 0,
         }
     }
@@ -151,6 +157,17 @@ impl Member {
     /// Takes the last error that the member has handled, for example by retrying or rejoining.
     pub fn take_refusal(&mut self) -> Option<BrokerError> {
         self.refusal.take()
+    }
+
+    /// Returns whether the coordinator has removed the member since the last call. It joins again.
+    pub fn take_removal(&mut self) -> bool {
+        std::mem::take(&mut self.was_removed)
+    }
+
+    /// A busy member sends heartbeats, but keeps its partitions and lets a rebalance wait. The
+    /// coordinator removes it after the rebalance timeout.
+    pub fn set_busy(&mut self, is_busy: bool) {
+        self.is_busy = is_busy;
     }
 
     /// Returns the partitions currently assigned to this member.

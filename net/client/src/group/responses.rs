@@ -177,13 +177,16 @@ impl Member {
             Some(Code::CoordinatorNotAvailable | Code::NotCoordinator) => {
                 self.rediscover_coordinator(now);
             }
+            Some(Code::RebalanceInProgress) if self.is_busy && self.has_assignment() => {}
             Some(Code::RebalanceInProgress) => {
                 self.revoke();
                 self.rejoin();
             }
-            Some(Code::IllegalGeneration) => self.lose(),
-            Some(Code::UnknownMemberId) => {
-                self.id.clear();
+            Some(code @ (Code::IllegalGeneration | Code::UnknownMemberId)) => {
+                if code == Code::UnknownMemberId {
+                    self.id.clear();
+                }
+                self.was_removed |= self.generation != GENERATION_NONE;
                 self.lose();
             }
             _ if refusal.is_retriable() => self.pause(now),
