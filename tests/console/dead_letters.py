@@ -21,7 +21,9 @@ def prepare(run):
     """Rejects one job, and lets the other fail twice."""
     run("topic create jobs -p 1")
     configs = "share.auto.offset.reset=earliest share.delivery.count.limit=2"
+    run(f"topic create dlq.jobs -p 1 --config {KEY}.group.enable=true")
     run(f"config set --group workers {configs} {KEY}.topic.name=dlq.jobs {KEY}.copy.record.enable=true")
+    run("topic delete dlq.jobs")
     run("produce jobs", ["fine"])
     run("consume jobs --share-group workers -n 1")
     run("produce jobs -k order-7 -H trace=a1", ["malformed", "crashes"])

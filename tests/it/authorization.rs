@@ -337,6 +337,7 @@ fn a_refused_reset_creates_no_share_group_and_shows_only_describable_ids() {
         topics: vec![m::alter_share_group_offsets::Topic {
             topic_name: TOPIC.2.to_owned(),
             partitions: one(),
+            ..Default::default()
         }],
     };
     let refused = |caller: &mut Caller| {

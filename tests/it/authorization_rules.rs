@@ -414,6 +414,7 @@ fn share_group_rules() -> Vec<Rule> {
                 topics: vec![m::alter_share_group_offsets::Topic {
                     topic_name: topic(),
                     partitions: one(),
+                    ..Default::default()
                 }],
             },
         ),

@@ -32,8 +32,8 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
     ),
     (
         "admin/topics.rs",
-        5,
-        "two find the name of an ID for the check, and three count partitions after it",
+        7,
+        "two find the name of an ID for the check, and five count partitions or find IDs after it",
     ),
     (
         "fetch/offsets.rs",

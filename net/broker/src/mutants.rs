@@ -193,6 +193,8 @@ pub mod shares {
             FinishedBeforeCopy,
             /// The leader of a dead-letter topic responds before the copy is committed.
             CopyAcknowledgedEarly,
+            /// A topic is deleted although its records wait for their dead letters.
+            DeletionDiscardsLetters,
         }
     }
 }

@@ -9,7 +9,8 @@ pub const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
 pub const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// The group config in which the broker records who has chosen the topic or the copying of records,
-/// unless that client may do everything. Clients can neither set nor describe it.
+/// unless that client may do everything. It is described only by name, and only such a client can
+/// set it, which lets a mirror's group keep its owner.
 pub const OWNER: &str = "errors.deadletterqueue.owner";
 
 /// The topic config that lets a topic receive dead letters.

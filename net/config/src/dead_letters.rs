@@ -2,6 +2,7 @@
 
 use controller::image::{Configs, Topic};
 use controller::{ConfigRefusal, Image};
+use record::Keys;
 use types::TopicName;
 
 use super::dead_letter_keys::{AUTO_CREATE, NAME_PREFIX};
@@ -10,6 +11,7 @@ pub use super::dead_letter_keys::{
 };
 use super::node::NodeConfig;
 use super::runtime_keys;
+use super::topic::TopicConfig;
 
 pub fn copies_records(group: &Configs) -> bool {
     group.get(COPY_RECORD).is_some_and(|it| it == "true")
@@ -40,6 +42,28 @@ pub fn check_name(node: &NodeConfig, image: &Image, name: &str) -> Result<(), Co
             prefix: prefix.to_owned(),
             other: NAME_PREFIX,
         })
+    }
+}
+
+/// Returns the topic that takes dead letters under a name, or `None` if the first of them creates
+/// it. Fails with the reason and the remedy.
+pub fn find_topic<'a>(
+    node: &NodeConfig,
+    image: &'a Image,
+    name: &str,
+) -> Result<Option<&'a Topic>, String> {
+    match image.topic_named(name) {
+        None if creates_topics(node, image) => Ok(None),
+        None => Err(format!(
+            "topic {name} does not exist; create it with {GROUP_ENABLE}=true"
+        )),
+        Some(topic) if !is_enabled(topic) => Err(format!("topic {name} lacks {GROUP_ENABLE}=true")),
+        Some(topic) if TopicConfig::effective(node, image, topic).keys() == Keys::Required => {
+            Err(format!(
+                "topic {name} is compacted, which would delete dead letters; choose another topic"
+            ))
+        }
+        Some(topic) => Ok(Some(topic)),
     }
 }
 

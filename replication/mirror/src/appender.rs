@@ -230,13 +230,14 @@ async fn add_starts(copier: &Copier, jobs: &mut [Job]) {
             && partition.is_stalled
             && !partition.is_diverged()
         {
-            starts.push(start);
+            starts.push((start, Rc::clone(&job.partition)));
             places.push(partition.source.clone());
         }
     }
     let found = reads::starts(&copier.clusters.source, &places).await;
-    for (start, found) in starts.into_iter().zip(found) {
-        *start = found.ok();
+    for ((start, partition), found) in starts.into_iter().zip(found) {
+        let partition = &mut partition.borrow_mut();
+        *start = found.ok().map(|it| copier.follow_start(partition, it));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{ErrorCode, NodeId};
+use types::NodeId;
 
 use super::machine::join_all;
 use super::offsets::{self, Committed, Groups, Offsets, Scope};
@@ -29,37 +29,34 @@ pub(super) enum Limit {
 /// The mirror and the limit of each partition.
 pub(super) type Limits = BTreeMap<Key, (Place, Limit)>;
 
+/// For each partition, the lowest offset on the target of a group that is further on the source.
+pub(super) type Needed = BTreeMap<Key, i64>;
+
+#[derive(Debug)]
+pub(super) struct Outcome {
+    /// `None` if the offsets of some group could not be read.
+    pub(super) needed: Option<Needed>,
+    pub(super) problem: Option<Problem>,
+}
+
 pub(super) async fn commit_all(
     copier: &Copier,
     theirs: &Groups,
     limits: &Limits,
     seen: &mut Seen,
-) -> Result<(), Problem> {
+) -> Outcome {
     let target = &copier.clusters.target;
     let is_relevant = |offsets: &Offsets| offsets.keys().any(|key| limits.contains_key(key));
     let relevant = theirs.offsets.iter().filter(|(_, it)| is_relevant(it));
-    let mut ours = offsets::of_target(target, relevant.map(|(group, _)| group)).await;
+    let is_shared = |it: &str| theirs.shared.contains_key(it);
+    let mut ours = offsets::of_target(target, relevant.map(|(group, _)| group), is_shared).await;
     let listed = offsets::list(target, &copier.clusters.options.groups).await;
-    let mut nodes: BTreeMap<NodeId, Vec<Update<'_>>> = BTreeMap::new();
-    for (group, source) in &theirs.offsets {
-        if let Some((copied, &node)) = ours.offsets.get(group).zip(ours.coordinators.get(group)) {
-            let seen = seen.entry(Name::clone(group)).or_default();
-            let has_moved =
-                listed.joined.contains(group) || !listed.coordinators.contains_key(group);
-            let offsets = choose(source, Target { copied, has_moved }, limits, seen);
-            if !offsets.is_empty() {
-                nodes
-                    .entry(node)
-                    .or_default()
-                    .push(Update { group, offsets });
-            }
-        }
-    }
-    let commits = nodes.iter().map(async |(&node, updates)| {
+    let nodes = plan(theirs, &ours, &listed, limits, seen);
+    let commits = nodes.values().map(async |updates| {
         let mut results = Vec::new();
         for update in updates {
             let result =
-                offsets::commit(target, node, update.group, &update.offsets, Scope::Mirrors).await;
+                offsets::commit(target, &ours, update.group, &update.offsets, Scope::Mirrors).await;
             let has_failed = result.is_err();
             results.push((update, result));
             if has_failed {
@@ -68,8 +65,10 @@ pub(super) async fn commit_all(
         }
         results
     });
-    let mut problem = ours.problem.take().or(listed.problem);
-    for (Update { group, offsets }, result) in join_all(commits).await.into_iter().flatten() {
+    let results = join_all(commits).await;
+    let mut problem = ours.problem.take().or_else(|| listed.problem.clone());
+    let is_known = problem.is_none();
+    for (Update { group, offsets }, result) in results.into_iter().flatten() {
         let errors = result.map_err(|it| problem = Some(it)).unwrap_or_default();
         for ((place, sent), error) in offsets.iter().zip(errors) {
             // A rewind is recorded as it is, so that the source's metadata later counts as a change.
@@ -77,9 +76,13 @@ pub(super) async fn commit_all(
                 && sent.metadata != STAND_IN_METADATA
                 && matches!(limits[&place.key].1, Limit::Start(_));
             match error {
-                None => copier.counters.borrow_mut().committed_offsets += 1,
+                None => {
+                    copier.counters.borrow_mut().committed_offsets += 1;
+                    let copied = ours.offsets.entry(Name::clone(group)).or_default();
+                    copied.insert(place.key.clone(), sent.clone());
+                }
                 // The group has moved. A later commit would rewind it.
-                Some(error) if error.known() == Some(ErrorCode::UnknownMemberId) => {
+                Some(error) if offsets::is_in_use(&error) => {
                     let text =
                         format!("group {group} has members on the target, so it is not copied");
                     target.io.warn(text);
@@ -96,7 +99,48 @@ pub(super) async fn commit_all(
             seen.insert(place.key.clone(), dealt.clone());
         }
     }
-    problem.map_or(Ok(()), Err)
+    // A group with members on the target reads there by itself.
+    ours.offsets.retain(|group, _| !listed.is_active(group));
+    let needed = is_known.then(|| find_needed(theirs, &ours));
+    Outcome { needed, problem }
+}
+
+/// Returns the commits for each of the target's coordinators.
+fn plan<'a>(
+    theirs: &'a Groups,
+    ours: &Groups,
+    listed: &Groups,
+    limits: &'a Limits,
+    seen: &mut Seen,
+) -> BTreeMap<NodeId, Vec<Update<'a>>> {
+    let mut nodes: BTreeMap<NodeId, Vec<Update<'a>>> = BTreeMap::new();
+    for (group, source) in &theirs.offsets {
+        if let Some((copied, &node)) = ours.offsets.get(group).zip(ours.coordinators.get(group)) {
+            let seen = seen.entry(Name::clone(group)).or_default();
+            let has_moved =
+                listed.joined.contains(group) || !listed.coordinators.contains_key(group);
+            let offsets = choose(source, Target { copied, has_moved }, limits, seen);
+            if !offsets.is_empty() {
+                let updates = nodes.entry(node).or_default();
+                updates.push(Update { group, offsets });
+            }
+        }
+    }
+    nodes
+}
+
+fn find_needed(theirs: &Groups, ours: &Groups) -> Needed {
+    let mut needed = Needed::new();
+    for (group, copied) in &ours.offsets {
+        for (key, source) in theirs.offsets.get(group).into_iter().flatten() {
+            let offset = copied.get(key).map_or(0, |it| it.offset);
+            if offset < source.offset {
+                let lowest = needed.entry(key.clone()).or_insert(offset);
+                *lowest = offset.min(*lowest);
+            }
+        }
+    }
+    needed
 }
 
 struct Update<'a> {

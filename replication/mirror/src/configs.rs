@@ -58,6 +58,10 @@ impl Configs {
         self.0.get(key).map_or("", |(value, _)| value)
     }
 
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
     /// Returns the settings that `copy` needs, and a warning for each that it cannot have.
     pub(super) fn missing_from(&self, copy: &Self) -> (Vec<Setting>, Vec<String>) {
         let (mut changes, mut warnings) = (Vec::new(), Vec::new());
@@ -176,9 +180,38 @@ pub(super) async fn of_group(
     Ok(Described::of(remote.call_any(request).await?).take(group))
 }
 
+pub(super) fn keys_request(kind: i8, names: &[Name], keys: &[&str]) -> describe_configs::Request {
+    let mut request = request(names.iter());
+    for resource in &mut request.resources {
+        resource.resource_type = kind;
+        resource.configuration_keys = Some(keys.iter().map(|&it| it.to_owned()).collect());
+    }
+    request
+}
+
+pub(super) async fn describe_keys(
+    remote: &Remote,
+    kind: i8,
+    names: &[Name],
+    keys: &[&str],
+) -> Result<Described, Problem> {
+    let request = keys_request(kind, names, keys);
+    remote.call_any(request).await.map(Described::of)
+}
+
 /// Sets configs in one request, and returns the topics that were refused.
 pub(super) async fn set(
     remote: &Remote,
+    topics: &[(Name, Vec<Setting>)],
+    validate_only: bool,
+) -> Result<Vec<(String, BrokerError)>, Problem> {
+    set_all(remote, RESOURCE_TOPIC, topics, validate_only).await
+}
+
+/// Like [`set`], for resources of any kind.
+pub(super) async fn set_all(
+    remote: &Remote,
+    kind: i8,
     topics: &[(Name, Vec<Setting>)],
     validate_only: bool,
 ) -> Result<Vec<(String, BrokerError)>, Problem> {
@@ -188,7 +221,7 @@ pub(super) async fn set(
         value: Some(value.clone()),
     };
     let resource = |(name, settings): &(Name, Vec<Setting>)| alter::Resource {
-        resource_type: RESOURCE_TOPIC,
+        resource_type: kind,
         resource_name: name.to_string(),
         configs: settings.iter().map(change).collect(),
     };

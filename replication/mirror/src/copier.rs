@@ -14,7 +14,7 @@ use super::partitions::{Copier, Entry, Shared};
 use super::remote::{Clusters, Name, Place, View};
 use super::report::{Problem, Progress, State, TopicStatus};
 use super::topics::{self, Pair, Relation};
-use super::{appender, fetcher, groups, reads, survey};
+use super::{appender, auditor, fetcher, groups, reads, survey};
 
 /// The most rounds in a row that follow a change of topics without waiting for the interval.
 const QUICK_ROUNDS_MAX: u32 = 20;
@@ -74,6 +74,7 @@ impl Manager {
         let copier = Rc::clone(&self.copier);
         let Clusters { io, options, .. } = &copier.clusters;
         io.spawn(groups::run(Rc::clone(&copier)));
+        io.spawn(auditor::run(Rc::clone(&copier)));
         io.spawn(follow_leaders(Rc::clone(&copier), Side::Source));
         io.spawn(follow_leaders(Rc::clone(&copier), Side::Target));
         let mut quick_rounds = 0;
@@ -101,6 +102,7 @@ impl Manager {
         let copier = Rc::clone(&self.copier);
         let target = &copier.clusters.target;
         let mut pairs = topics::discover(&copier.clusters).await?;
+        self.plan_marks(&mut pairs);
         // Each of these needs the controller. The existing mirrors are copied without one too.
         let changed = async {
             topics::configure(target, &mut pairs).await?;
@@ -125,6 +127,27 @@ impl Manager {
             }
         }
         changed
+    }
+
+    /// Decides which mirrors are marked as having perhaps missed tombstones.
+    fn plan_marks(&self, pairs: &mut [Pair]) {
+        let topics = self.copier.topics.borrow();
+        for pair in pairs {
+            let entry = topics.as_ref().and_then(|it| it.get(&pair.name));
+            let Some((entry, (_, copy))) = entry.zip(pair.mirror()) else {
+                continue;
+            };
+            let is_same = |it: &Shared| it.borrow().target.id == copy.id;
+            if entry.partitions.len() != copy.partitions.len()
+                || !entry.partitions.iter().all(is_same)
+            {
+                continue;
+            }
+            // Another copier may have changed the mark. No hole may be passed while it is removed.
+            entry.set_doubt(pair.doubt);
+            pair.want_doubt(entry.wanted_doubt());
+            entry.set_doubt(pair.doubt);
+        }
     }
 
     /// Brings the list of topics up to date, and returns the ordinary topics that need a
@@ -192,8 +215,11 @@ impl Manager {
             }
         }
         for partition in &entry.partitions {
-            partition.borrow_mut().configs = pair.config_state();
+            let partition = &mut *partition.borrow_mut();
+            partition.configs = pair.config_state();
+            partition.tombstones.retention = pair.retention();
         }
+        entry.set_doubt(pair.doubt);
         retire(&kept);
         entry
     }

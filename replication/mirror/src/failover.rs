@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::BrokerError;
-use types::{ErrorCode, ProducerId};
+use types::ProducerId;
 use wire::messages::describe_producers::Producer;
 use wire::messages::write_txn_markers;
 
@@ -15,7 +15,7 @@ use super::options::Options;
 use super::promotion::{places_of, release};
 use super::reads;
 use super::remote::{Clusters, Name, Place, Remote};
-use super::report::{Aborted, Problem, Promotion, PromotionError, State, TopicStatus};
+use super::report::{Aborted, Doubt, Problem, Promotion, PromotionError, State, TopicStatus};
 
 /// Asks the source for its cluster ID.
 pub fn source_cluster(options: Options) -> Machine<Result<String, Problem>> {
@@ -63,6 +63,7 @@ pub fn target_status(options: Options) -> Machine<Result<Vec<TopicStatus>, Probl
                     is_compacted: false,
                     is_awaited: false,
                     has_aged: false,
+                    doubt: None,
                     groups: Vec::new(),
                 });
             }
@@ -117,6 +118,7 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
         let without_policy = names
             .iter()
             .filter(|&it| topics.without_policy.contains(it));
+        let unverified = names.iter().filter(|&it| topics.unverified.contains(it));
         Ok(Promotion {
             topics: names.iter().map(ToString::to_string).collect(),
             ends: ends
@@ -124,6 +126,7 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
                 .map(|(key, &end)| ((key.0.to_string(), key.1), end))
                 .collect(),
             without_policy: without_policy.map(ToString::to_string).collect(),
+            unverified: unverified.map(ToString::to_string).collect(),
             unfinished: topics.refusal.or(failure).or(unmatched),
             ..promotion
         })
@@ -137,6 +140,8 @@ struct Topics {
     mirrors: BTreeMap<String, Vec<Name>>,
     others: Vec<Name>,
     without_policy: BTreeSet<Name>,
+    /// The topics that may have missed tombstones or markers.
+    unverified: BTreeSet<Name>,
     /// The first lasting refusal to describe a topic.
     refusal: Option<Problem>,
 }
@@ -157,10 +162,14 @@ impl Topics {
                     None => topics.others.push(Name::clone(name)),
                 }
                 match described.take(name) {
-                    Ok(it) if it.get(POLICY_KEY).is_empty() => {
-                        topics.without_policy.insert(Name::clone(name));
+                    Ok(it) => {
+                        if it.get(POLICY_KEY).is_empty() {
+                            topics.without_policy.insert(Name::clone(name));
+                        }
+                        if Doubt::of(it.get(Doubt::KEY)).is_some() {
+                            topics.unverified.insert(Name::clone(name));
+                        }
                     }
-                    Ok(_) => {}
                     Err(error) => {
                         let action = format!("describe {name}, which may still be a mirror");
                         let problem = target.refusal(&action, &error);
@@ -213,7 +222,7 @@ async fn groups_of_target(clusters: &Clusters) -> Groups {
 }
 
 /// Raises offsets that are below the log start, from which a consumer would by default jump to the
-/// end. A mirror is trimmed sooner than its groups' offsets are copied.
+/// end. A mirror keeps records for its groups only for a while.
 async fn keep_groups_in_range(
     clusters: &Clusters,
     names: &[Name],
@@ -232,14 +241,16 @@ async fn keep_groups_in_range(
     }
     promotion.groups = 0;
     promotion.groups_at_start.clear();
-    for (group, &node) in &groups.coordinators {
-        let Some(offsets) = groups.offsets.get(group) else {
-            continue;
-        };
+    for (group, offsets) in &groups.offsets {
+        // Without a start offset, a share group would by default start at the end too.
+        let starts = groups.shared.get(group).into_iter().flatten();
+        let unstarted = starts.filter(|it| it.1.offset.is_none());
+        let mut offsets = offsets.clone();
+        offsets.extend(unstarted.map(|it| (it.0.clone(), Committed::at(-1))));
         promotion.groups += usize::from(offsets.keys().any(|key| logs.contains_key(key)));
         let mut raised = Vec::new();
         let mut is_at_start = false;
-        for (key, committed) in offsets {
+        for (key, committed) in &offsets {
             if let Some(&(place, bounds)) = logs.get(key) {
                 is_at_start |= committed.offset <= bounds.start && bounds.start < bounds.end;
                 if committed.offset < bounds.start {
@@ -253,10 +264,10 @@ async fn keep_groups_in_range(
         if raised.is_empty() {
             continue;
         }
-        let errors = offsets::commit(target, node, group, &raised, Scope::All).await?;
+        let errors = offsets::commit(target, &groups, group, &raised, Scope::All).await?;
         // A group with members has a position of its own.
         let mut errors = errors.into_iter().flatten();
-        if let Some(error) = errors.find(|it| it.known() != Some(ErrorCode::UnknownMemberId)) {
+        if let Some(error) = errors.find(|it| !offsets::is_in_use(it)) {
             result = Err(target.refusal(&format!("commit the offsets of group {group}"), &error));
         }
     }

@@ -20,6 +20,7 @@ use super::reads::{self, FetchLimits};
 use super::remote::Place;
 use super::report::{Problem, Stop};
 use super::results::{Findings, Question, Situation};
+use super::tombstones::Fetch;
 use crate::mutants::{Mutant, is_on};
 
 /// The longest that the source holds a sweep that finds nothing.
@@ -54,6 +55,8 @@ struct Fetcher {
     width: usize,
     /// The number of fetches so far.
     count: u64,
+    /// The time at which the last fetch was sent.
+    sent: Monotonic,
 }
 
 pub(super) async fn run(copier: Rc<Copier>, node: NodeId) {
@@ -63,6 +66,7 @@ pub(super) async fn run(copier: Rc<Copier>, node: NodeId) {
         sweep_at: Monotonic::ZERO,
         width: WIDTH_MIN,
         count: 0,
+        sent: Monotonic::ZERO,
     };
     while let Some(partitions) = fetcher.copier.led_by(Side::Source, node) {
         fetcher.step(&partitions).await;
@@ -88,6 +92,7 @@ impl Fetcher {
         }
         let asked: Vec<_> = wants.iter().map(|it| (&it.place, it.offset)).collect();
         let route = (self.node, Lane::Records);
+        self.sent = now;
         let responses = match reads::fetch(source, route, &asked, self.limits(may_wait)).await {
             Ok(responses) => responses,
             Err(problem) => return copier.lose_node(Side::Source, self.node, &problem),
@@ -172,7 +177,7 @@ impl Fetcher {
         let (served, size) = sizes.fold((0, 0), |(count, sum), size| (count + 1, sum + size));
         self.width = WIDTH_MIN.max(2 * served);
         self.count += 1;
-        self.throttle(size);
+        self.copier.throttle(size);
         let mut outside = Vec::new();
         for (want, response) in wants.iter().zip(responses) {
             let partition = &mut *want.partition.borrow_mut();
@@ -196,18 +201,6 @@ impl Fetcher {
         self.read_results(wants).await;
         self.locate(&outside).await;
         size
-    }
-
-    fn throttle(&self, size: usize) {
-        let Some(rate) = self.copier.clusters.options.rate_max else {
-            return;
-        };
-        let nanoseconds = (size as u128 * 1_000_000_000) / u128::from(rate.max(1));
-        let cost = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX));
-        // The time that the fetch itself took counts, but a long idle time allows no burst.
-        let earliest = self.copier.now().since_start().saturating_sub(IDLE_PAUSE);
-        let throttled = &self.copier.throttled_until;
-        throttled.update(|it| it.max(Monotonic::from_start(earliest)).after(cost));
     }
 
     fn accept(
@@ -243,9 +236,8 @@ impl Fetcher {
         ) else {
             return;
         };
-        let next = match admit(partition, cursor, next, &mut cut) {
-            Ok(next) => next,
-            Err(stop) => return self.copier.stop(partition, stop),
+        let Some(next) = self.check(partition, cursor, next, &mut cut, bounds) else {
+            return;
         };
         partition.cursor = Some(next);
         if next == cursor {
@@ -278,6 +270,58 @@ impl Fetcher {
             charge: self.copier.charge(leader.node, size),
         });
         self.copier.announce_change();
+    }
+
+    /// Cuts off what must wait, and returns the cursor that replaces `next`, or `None` if nothing
+    /// of the fetch can be used.
+    fn check(
+        &self,
+        partition: &mut Partition,
+        cursor: Cursor,
+        next: Cursor,
+        cut: &mut Cut,
+        source: Bounds,
+    ) -> Option<Cursor> {
+        let admitted = admit(partition, cursor, next, cut);
+        let next = admitted
+            .map_err(|stop| self.copier.stop(partition, stop))
+            .ok()?;
+        let fetch = Fetch {
+            sent: self.sent,
+            now: self.copier.now(),
+            source,
+            start: cursor.start,
+            end: cursor.end,
+            committed: partition.copy_bounds.map_or(0, |it| it.end),
+        };
+        if !partition.tombstones.admit(cut, fetch) {
+            return None;
+        }
+        let start = self.hold_start(partition, cursor, next, source.start);
+        Some(Cursor { start, ..next })
+    }
+
+    /// Returns the log start that the copy gets in place of that of `next`.
+    fn hold_start(
+        &self,
+        partition: &mut Partition,
+        cursor: Cursor,
+        next: Cursor,
+        source_start: i64,
+    ) -> i64 {
+        // Records before a gap would let a group pass the gap unnoticed. Those of a transaction
+        // that the copy cannot end, or of another history, would keep the copy from going on.
+        let is_stuck = |copy: Bounds| copy.end == next.end && copy.stable < next.start;
+        if source_start > cursor.end
+            || partition.copy_bounds.is_some_and(is_stuck)
+            || partition.has_difference()
+        {
+            partition.hold.release(source_start);
+        }
+        // Another copier may have been faster.
+        partition.hold.release(cursor.start);
+        let allowed = self.copier.follow_start(partition, source_start);
+        next.start.min(allowed).max(cursor.start)
     }
 
     /// Reads the results that markers wait for. Each partition gets a task, because its objects may

@@ -4,13 +4,17 @@
 //! nothing tells where a group writes. It is committed once every copy is stable up to its end. A
 //! processor that starts from these offsets after a failover may repeat work, but finds its input
 //! and the output of all earlier work. Until then, a group without an offset gets the log start.
+//!
+//! A checkpoint also lets the mirrors delete what their sources had deleted before it was taken, as
+//! far as the groups have passed that on the target.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use types::{Monotonic, TopicId};
 
-use super::commits::{Limit, Limits, Seen, commit_all};
+use super::commits::{Limit, Limits, Needed, Seen, commit_all};
+use super::dead_letters;
 use super::log_ends::LogEnds;
 use super::offsets::{self, Groups};
 use super::partitions::{Copier, Shared};
@@ -91,9 +95,24 @@ impl Rounds<'_> {
     async fn commit(&mut self, checkpoint: &Checkpoint) -> Result<(), Problem> {
         let copier = self.copier;
         let groups = &checkpoint.groups;
-        if !groups.offsets.is_empty() {
+        let limits = checkpoint.limits(copier);
+        if groups.offsets.is_empty() {
+            checkpoint.release(copier, &limits, &Needed::new());
+        } else {
             checkpoint.warn_of_offline_partition(copier);
-            commit_all(copier, groups, &checkpoint.limits(copier), &mut self.seen).await?;
+            let outcome = commit_all(copier, groups, &limits, &mut self.seen).await;
+            if let Some(needed) = &outcome.needed {
+                checkpoint.release(copier, &limits, needed);
+            }
+            let mut queues: Vec<Name> = Vec::new();
+            for (group, starts) in &groups.shared {
+                let reads_mirror = starts.iter().any(|it| limits.contains_key(&it.0));
+                queues.extend(reads_mirror.then(|| Name::clone(group)));
+            }
+            if let Err(problem) = dead_letters::copy(&copier.clusters, &queues).await {
+                copier.clusters.io.warn(problem);
+            }
+            outcome.problem.map_or(Ok(()), Err)?;
         }
         groups.problem.clone().map_or(Ok(()), Err)?;
         if checkpoint.waits.is_empty() {
@@ -109,6 +128,8 @@ struct Checkpoint {
     at: Monotonic,
     /// The source's topics before the offsets were read.
     view: Rc<View>,
+    /// The source's log starts before the offsets were read, where a mirror has not followed yet.
+    starts: Vec<(Shared, i64)>,
     groups: Groups,
     ends: Ends,
     /// The partitions whose copies have not reached their ends.
@@ -120,6 +141,7 @@ impl Checkpoint {
         let source = &copier.clusters.source;
         let at = copier.now();
         let view = source.view();
+        let starts = held_starts(copier);
         let groups = offsets::of_source(&copier.clusters, false).await;
         if let Some(limit) = &groups.limit {
             source.io.warn(limit);
@@ -143,6 +165,7 @@ impl Checkpoint {
         Ok(Self {
             at,
             view,
+            starts,
             groups,
             ends,
             waits,
@@ -208,6 +231,25 @@ impl Checkpoint {
         }
     }
 
+    /// Lets the mirrors delete the records that no group needs.
+    fn release(&self, copier: &Copier, limits: &Limits, needed: &Needed) {
+        if self.groups.problem.is_some() {
+            return;
+        }
+        for (shared, start) in &self.starts {
+            let partition = &mut *shared.borrow_mut();
+            let key = &partition.source.key;
+            if limits
+                .get(key)
+                .is_some_and(|it| it.0.id == partition.target.id)
+            {
+                let start = needed.get(key).map_or(*start, |it| *it.min(start));
+                partition.hold.release(start);
+            }
+        }
+        copier.announce_change();
+    }
+
     fn limits(&self, copier: &Copier) -> Limits {
         let mut limits = Limits::new();
         for (key, (place, end)) in &self.ends {
@@ -229,6 +271,16 @@ impl Checkpoint {
         }
         limits
     }
+}
+
+fn held_starts(copier: &Copier) -> Vec<(Shared, i64)> {
+    let topics = copier.topics.borrow();
+    let entries = topics.iter().flat_map(BTreeMap::values);
+    let held = |it: &Shared| Some((Rc::clone(it), it.borrow().hold.held()?));
+    entries
+        .flat_map(|it| &it.partitions)
+        .filter_map(held)
+        .collect()
 }
 
 /// Returns an unknown end for each awaited topic that the source does not list. It may only be

@@ -11,6 +11,7 @@
 //!
 //!  copier: creates topics, copies configs and follows leaders
 //!  groups: commits the source's offsets once the records before them are copied
+//!  auditor: compares a copy that may have missed tombstones with its source
 //! ```
 //!
 //! Invariants:
@@ -21,17 +22,21 @@
 //! 3. After an error or a change of leader, nothing is appended until the copy's last batch has
 //!    been compared with the source's.
 //! 4. No marker is appended that contradicts a result which the source shows for a tiered record.
+//! 5. A mirror is marked before it gets records among which a tombstone or a marker may be missing.
 
 mod appender;
+mod auditor;
 mod batches;
 mod bounds;
 mod commits;
 mod comparison;
 mod configs;
 mod copier;
+mod dead_letters;
 mod failover;
 mod fetcher;
 mod groups;
+mod hold;
 mod identities;
 mod log_ends;
 mod machine;
@@ -45,18 +50,21 @@ mod reads;
 mod remote;
 mod report;
 mod results;
+mod share_offsets;
 mod survey;
+mod tombstones;
 mod topics;
 
 pub use bounds::{Bounds, Mismatch};
 pub use commits::STAND_IN_METADATA;
 pub use comparison::{Comparison, Difference};
 pub use copier::{Monitor, copy};
+pub use dead_letters::missing_dead_letter_configs;
 pub use failover::{force, source_cluster, target_status};
 pub use machine::{Lane, Machine, Notice, Request, Route, Side};
 pub use options::{Filter, Options, Patience};
 pub use promotion::promote;
 pub use report::{
-    Aborted, GroupStatus, Problem, Progress, Promotion, PromotionError, State, TopicStatus,
+    Aborted, Doubt, GroupStatus, Problem, Progress, Promotion, PromotionError, State, TopicStatus,
 };
 pub use survey::{await_configs, status};

@@ -25,5 +25,11 @@ types::mutants! {
         StoppedTopicIgnored,
         /// A producer's next marker ends the copy of a tiered transaction whose own marker is lost.
         NextMarkerTrusted,
+        /// The start offsets of share groups are not copied.
+        ShareGroupsIgnored,
+        /// A mirror deletes records as soon as its source has, although a group still needs them.
+        TrimsBeforeOffsets,
+        /// A copier that has paused trusts the records that compaction has left.
+        MissedTombstonesIgnored,
     }
 }

@@ -9,10 +9,12 @@ use wire::messages::find_coordinator::{self, KEY_GROUP};
 use wire::messages::metadata::{self, AUTHORIZED_OPERATIONS_OMITTED};
 use wire::messages::{list_groups, offset_commit, offset_fetch};
 
-use super::machine::{Lane, join_all};
+use super::machine::{Lane, Side, join_all};
 use super::options::Filter;
 use super::remote::{Clusters, Key, Name, Place, Remote, View, by_topic};
 use super::report::Problem;
+use super::share_offsets::{self, Starts};
+use crate::mutants::{Mutant, is_on};
 
 /// The most groups in one request.
 pub(super) const GROUPS_MAX: usize = 100;
@@ -58,10 +60,11 @@ pub(super) struct Groups {
     pub(super) coordinators: BTreeMap<Name, NodeId>,
     /// The groups that have members, by coordinator. Only [`list`] finds them.
     pub(super) active: BTreeMap<NodeId, Vec<list_groups::Group>>,
-    /// The groups that have or once had members. A commit alone gives a group no protocol type.
+    /// The groups that have or once had members. A commit alone gives a group no protocol type. A
+    /// share group always has one, so it counts only while it has members.
     pub(super) joined: BTreeSet<Name>,
-    /// The share groups and their coordinators. Their progress is not copied.
-    pub(super) shared: Vec<(String, NodeId)>,
+    /// The share groups among them, with what the cluster has reported for each.
+    pub(super) shared: BTreeMap<Name, Starts>,
     /// The first reason that a group is missing.
     pub(super) problem: Option<Problem>,
     /// Set if the source lists only some of them to this user.
@@ -77,6 +80,13 @@ impl Groups {
         self.problem.take().map_or(Ok(self), Err)
     }
 
+    pub(super) fn is_active(&self, group: &str) -> bool {
+        self.active
+            .values()
+            .flatten()
+            .any(|it| it.group_id == group)
+    }
+
     /// Reads the offsets of the groups in `coordinators`.
     pub(super) async fn read(&mut self, remote: &Remote, require_stable: bool) {
         let view = remote.view();
@@ -86,6 +96,16 @@ impl Groups {
         }
         let reads = nodes.iter().map(async |(&node, groups)| {
             let mut found = Self::default();
+            let is_shared = |it: &Name| self.shared.contains_key(it);
+            let (shared, groups): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(is_shared);
+            for groups in shared.chunks(GROUPS_MAX) {
+                match share_offsets::fetch(remote, node, groups).await {
+                    Ok(results) => results
+                        .into_iter()
+                        .for_each(|(group, it)| found.add_shared(remote, group, it)),
+                    Err(error) => found.fail(remote.failure(node, &error)),
+                }
+            }
             for groups in groups.chunks(GROUPS_MAX) {
                 match fetch(remote, node, groups, require_stable).await {
                     Ok(results) => results
@@ -99,10 +119,31 @@ impl Groups {
             }
             found
         });
-        for found in join_all(reads).await {
+        let all = join_all(reads).await;
+        for found in all {
             self.offsets.extend(found.offsets);
+            self.shared.extend(found.shared);
             self.problem = self.problem.take().or(found.problem);
         }
+    }
+
+    fn add_shared(&mut self, remote: &Remote, group: Name, result: Result<Starts, BrokerError>) {
+        let starts = match result {
+            Ok(starts) => starts,
+            Err(error) => {
+                let action = format!("read the offsets of share group {group}");
+                return self.fail(remote.refusal(&action, &error));
+            }
+        };
+        // Where the source has stored no start, only the partition's beginning skips no job.
+        let unstarted = (remote.side == Side::Source).then_some(0);
+        let mut offsets = Offsets::new();
+        for (key, start) in &starts {
+            let offset = start.offset.or(unstarted);
+            offsets.extend(offset.map(|it| (key.clone(), Committed::at(it))));
+        }
+        self.offsets.insert(Name::clone(&group), offsets);
+        self.shared.insert(group, starts);
     }
 
     fn add(&mut self, remote: &Remote, view: &View, result: offset_fetch::GroupResult) {
@@ -183,15 +224,20 @@ pub(super) async fn list(remote: &Remote, chosen: &Filter) -> Groups {
                     group.group_id
                 ));
             }
-            if group.group_type == "share" {
-                groups.shared.push((group.group_id, node));
+            let name = Name::from(&*group.group_id);
+            let is_shared = group.group_type == "share";
+            let is_active = !matches!(&*group.group_state, "Empty" | "Dead");
+            if is_shared && is_on(Mutant::ShareGroupsIgnored) {
                 continue;
             }
-            groups.coordinators.insert((*group.group_id).into(), node);
-            if !group.protocol_type.is_empty() {
-                groups.joined.insert((*group.group_id).into());
+            if is_shared {
+                groups.shared.insert(Name::clone(&name), Starts::new());
             }
-            if !matches!(&*group.group_state, "Empty" | "Dead") {
+            if !group.protocol_type.is_empty() && (is_active || !is_shared) {
+                groups.joined.insert(Name::clone(&name));
+            }
+            groups.coordinators.insert(name, node);
+            if is_active {
                 groups.active.entry(node).or_default().push(group);
             }
         }
@@ -217,13 +263,18 @@ async fn may_list_all(source: &Remote) -> Result<bool, Problem> {
     }
 }
 
-/// Reads the named groups on the target. One that does not exist has no offsets.
+/// Reads the named groups on the target. One that does not exist has no offsets. `is_shared` tells
+/// the share groups from the others.
 pub(super) async fn of_target<'a>(
     target: &Remote,
     names: impl Iterator<Item = &'a Name>,
+    is_shared: impl Fn(&str) -> bool,
 ) -> Groups {
     let mut groups = Groups::default();
     let names: Vec<String> = names.map(ToString::to_string).collect();
+    for name in names.iter().filter(|it| is_shared(it)) {
+        groups.shared.insert(Name::from(&**name), Starts::new());
+    }
     for names in names.chunks(GROUPS_MAX) {
         let request = find_coordinator::Request {
             key_type: KEY_GROUP,
@@ -316,14 +367,27 @@ pub(super) enum Scope {
     All,
 }
 
-/// Commits offsets, and returns the error of each.
+/// Returns whether a commit was refused because the group has members.
+pub(super) fn is_in_use(error: &BrokerError) -> bool {
+    matches!(
+        error.known(),
+        Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup)
+    )
+}
+
+/// Commits offsets for one of the target's `groups`, and returns the error of each.
 pub(super) async fn commit(
     target: &Remote,
-    node: NodeId,
+    groups: &Groups,
     group: &str,
     offsets: &[(&Place, Committed)],
     scope: Scope,
 ) -> Result<Vec<Option<BrokerError>>, Problem> {
+    let node = groups.coordinators[group];
+    if groups.shared.contains_key(group) {
+        let starts: Vec<_> = offsets.iter().map(|it| (it.0, it.1.offset)).collect();
+        return share_offsets::set(target, node, group, &starts, scope == Scope::Mirrors).await;
+    }
     let partitions = offsets.iter().map(|(place, committed)| {
         let partition = offset_commit::Partition {
             partition_index: place.key.1,

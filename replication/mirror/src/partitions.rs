@@ -11,10 +11,12 @@ use client::BrokerError;
 use types::{ErrorCode, Monotonic, NodeId, TopicId};
 
 use super::bounds::Bounds;
+use super::hold::{HOLD_TIME, Hold};
 use super::machine::Side;
 use super::remote::{Clusters, Name, Place};
-use super::report::{Problem, State, Stop, TopicStatus};
+use super::report::{Doubt, Problem, State, Stop, TopicStatus};
 use super::results::{self, Results};
+use super::tombstones::Tombstones;
 use super::topics::ConfigState;
 
 /// The most bytes that fetches in flight ask for, shared equally by the source's nodes.
@@ -26,6 +28,9 @@ const WAITING_SIZE_MAX: usize = 32 << 20;
 
 /// The limit that also holds when fetches in flight take several nodes beyond their shares.
 const BUFFERED_SIZE_MAX: usize = 2 * WAITING_SIZE_MAX + FETCHING_SIZE_MAX;
+
+/// The longest idle time for which the rate limit allows a burst.
+const BURST_TIME: Duration = Duration::from_millis(100);
 
 pub(super) type Shared = Rc<RefCell<Partition>>;
 
@@ -94,6 +99,8 @@ pub(super) struct Partition {
     pub(super) is_stalled: bool,
     pub(super) configs: ConfigState,
     pub(super) results: Results,
+    pub(super) hold: Hold,
+    pub(super) tombstones: Tombstones,
     /// The offset of a transaction that is open in the copy, although the source has ended it.
     unended: Option<i64>,
     /// The end of the last new batch that was above the source's high watermark.
@@ -145,6 +152,10 @@ impl Partition {
         })
     }
 
+    pub(super) fn has_difference(&self) -> bool {
+        self.difference.is_some()
+    }
+
     /// Keeps a divergence that batches have shown, because compaction may remove them.
     pub(super) fn remember(&mut self, stop: &Stop) {
         if stop.state == State::Diverged {
@@ -184,6 +195,7 @@ impl Partition {
             && self.is_compared
             && !self.is_stopped()
             && self.unended.is_none()
+            && self.tombstones.is_trusted()
             && self.configs == ConfigState::Equal
     }
 
@@ -192,10 +204,11 @@ impl Partition {
         self.stopped.get() > 0
     }
 
-    /// Returns whether its configs or another partition have stopped the topic. A partition that
-    /// did keeps checking.
+    /// Returns whether it waits for its configs, or another partition has stopped the topic. A
+    /// partition that did keeps checking.
     pub(super) fn is_held(&self) -> bool {
         self.configs == ConfigState::CompactsDifferently
+            || self.tombstones.awaits_mark()
             || (self.stop.is_none() && self.is_stopped())
     }
 }
@@ -230,6 +243,8 @@ impl Entry {
             is_stalled: false,
             configs: ConfigState::Equal,
             results: Results::default(),
+            hold: Hold::default(),
+            tombstones: Tombstones::default(),
             unended: None,
             suspected: None,
             difference: None,
@@ -247,6 +262,18 @@ impl Entry {
             self.promoted = None;
         }
         self.status = status;
+    }
+
+    pub(super) fn set_doubt(&self, doubt: Option<Doubt>) {
+        for partition in &self.partitions {
+            partition.borrow_mut().tombstones.set_doubt(doubt);
+        }
+    }
+
+    /// Returns the mark that the mirror should have.
+    pub(super) fn wanted_doubt(&self) -> Option<Doubt> {
+        let wanted = |it: &Shared| it.borrow().tombstones.wanted();
+        self.partitions.iter().filter_map(wanted).max()
     }
 
     pub(super) fn current_status(&self) -> TopicStatus {
@@ -402,6 +429,31 @@ impl Copier {
         self.restart_after(self.clusters.options.interval, partition);
     }
 
+    /// Counts fetched bytes against the rate limit.
+    pub(super) fn throttle(&self, size: usize) {
+        let Some(rate) = self.clusters.options.rate_max else {
+            return;
+        };
+        let nanoseconds = (size as u128 * 1_000_000_000) / u128::from(rate.max(1));
+        let cost = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX));
+        // The time that the fetch itself took counts, but a long idle time allows no burst.
+        let earliest = self.now().since_start().saturating_sub(BURST_TIME);
+        let throttled = &self.throttled_until;
+        throttled.update(|it| it.max(Monotonic::from_start(earliest)).after(cost));
+    }
+
+    /// Takes a log start of the source, and returns how far the mirror may follow it.
+    pub(super) fn follow_start(&self, partition: &mut Partition, start: i64) -> i64 {
+        if partition.hold.observe(start, self.now()) {
+            let (topic, minutes) = (&partition.source.key.0, HOLD_TIME.as_secs() / 60);
+            self.clusters.io.warn(format!(
+                "group offsets have waited for {minutes} minutes, so the mirror of {topic} deletes \
+                 what its source has deleted; after a failover, a group can miss those records"
+            ));
+        }
+        partition.hold.limit(start)
+    }
+
     pub(super) fn charge(&self, node: NodeId, size: usize) -> Charge {
         let account = Rc::clone(self.accounts.borrow_mut().entry(node).or_default());
         account.update(|total| total + size);
@@ -447,6 +499,7 @@ pub(super) mod tests {
             is_compacted: false,
             is_awaited: true,
             has_aged: false,
+            doubt: None,
             groups: Vec::new(),
         };
         let mut entry = Entry {

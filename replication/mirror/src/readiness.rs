@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::admin::{assigned_partitions, describe_share_offsets, share_offsets};
+use client::admin::assigned_partitions;
 use types::{NodeId, TopicId};
 use wire::consumer_protocol::Subscription;
 use wire::messages::{consumer_group_describe, describe_groups, list_groups};
@@ -14,7 +14,7 @@ use super::remote::{Clusters, Key, Name, Place, Remote};
 use super::report::Problem;
 use super::survey::{self, AllBounds};
 use super::topics::Pair;
-use super::{configs, reads};
+use super::{configs, dead_letters, reads};
 use crate::mutants::{Mutant, is_on};
 
 const ISOLATION_KEY: &str = "share.isolation.level";
@@ -111,7 +111,9 @@ impl Snapshot {
         for (&node, groups) in &self.groups.active {
             for groups in groups.chunks(GROUPS_MAX) {
                 let mut known = subscriptions(source, node, groups).await?;
-                for group in groups.iter().map(|it| &*it.group_id) {
+                // The workers of a share group have nothing to do once it has finished its records.
+                let readers = groups.iter().filter(|it| it.group_type != "share");
+                for group in readers.map(|it| &*it.group_id) {
                     // A group whose members are not known reads the topics that it has offsets for.
                     let topics = known.remove(group).unwrap_or_else(|| {
                         let offsets = self.groups.offsets.get(group).into_iter().flatten();
@@ -125,25 +127,22 @@ impl Snapshot {
                 }
             }
         }
-        self.check_queues(source).await
+        self.check_queues()
     }
 
-    /// Fails if a share group has work left, because it would skip that on the target.
-    async fn check_queues(&self, source: &Remote) -> Result<(), Problem> {
-        for (group, node) in &self.groups.shared {
-            let action = format!("read the offsets of share group {group}");
-            let response = source.call(*node, describe_share_offsets(group)).await?;
-            let all = share_offsets(response).map_err(|it| source.refusal(&action, &it))?;
-            for ((topic, index), result) in all {
-                let Some(bounds) = self.bounds.get(&((*topic).into(), index)) else {
+    /// Fails if a share group has work left. Only its start offset is copied, so it would run the
+    /// finished jobs above that again.
+    fn check_queues(&self) -> Result<(), Problem> {
+        for (group, starts) in &self.groups.shared {
+            for (key, start) in starts {
+                let Some(bounds) = self.bounds.get(key) else {
                     continue;
                 };
-                let offset = result.map_err(|it| source.refusal(&action, &it))?;
-                // Kafka 4.1 reports no lag.
-                if offset.lag != Some(0) && offset.start.get().max(bounds.start) < bounds.end {
+                if !start.is_finished && start.offset.unwrap_or(0).max(bounds.start) < bounds.end {
+                    let (topic, index) = key;
                     return Err(Problem(format!(
-                        "share group {group} has unfinished records in {topic} partition {index}, \
-                         and its progress is not copied; let it finish them, or delete it"
+                        "share group {group} has unfinished records in {topic} partition {index}; \
+                         let it finish them, or reset or delete it on the source"
                     )));
                 }
             }
@@ -168,6 +167,9 @@ impl Snapshot {
                 let text = format!("{name} has {want} partitions, and its mirror has {got}");
                 return Err(Problem(text));
             }
+            if pair.doubt.is_some() {
+                return Err(Problem(pair.status().describe()));
+            }
             if let Some((key, value)) = pair.changes.first() {
                 return Err(Problem(format!("the mirror of {name} lacks {key}={value}")));
             }
@@ -180,13 +182,16 @@ impl Snapshot {
             ends.insert(key.clone(), source.end);
         }
         self.check_isolation(clusters).await?;
+        let mut queues: Vec<Name> = self.groups.shared.keys().cloned().collect();
+        queues.retain(|it| self.groups.offsets.contains_key(it));
+        dead_letters::check_copied(clusters, &queues).await?;
         self.check_groups(clusters, &ends).await
     }
 
     /// Fails if a share group would get the jobs of aborted transactions only on the target.
     async fn check_isolation(&self, clusters: &Clusters) -> Result<(), Problem> {
         let is_committed = |it: &configs::Configs| it.get(ISOLATION_KEY) == "read_committed";
-        for (group, _) in &self.groups.shared {
+        for group in self.groups.shared.keys() {
             let theirs = configs::of_group(&clusters.source, group).await?;
             let ours = configs::of_group(&clusters.target, group).await?;
             match (theirs, ours) {
@@ -216,7 +221,12 @@ impl Snapshot {
         let listed = offsets::list(target, &options.groups).await.complete()?;
         let mut names: BTreeSet<&Name> = BTreeSet::new();
         names.extend(self.groups.offsets.keys().chain(listed.coordinators.keys()));
-        let ours = offsets::of_target(target, names.into_iter()).await;
+        let is_shared = |it: &str| {
+            let is_copied = self.groups.offsets.contains_key(it);
+            let known = if is_copied { &self.groups } else { &listed };
+            known.shared.contains_key(it)
+        };
+        let ours = offsets::of_target(target, names.into_iter(), is_shared).await;
         let ours = ours.complete()?;
         for (topic, groups) in survey::compare_groups(&self.groups, &ours, ends) {
             for it in groups.iter().filter(|it| it.behind > 0) {
@@ -236,9 +246,8 @@ impl Snapshot {
             }
         }
         let ahead = groups_ahead(&self.groups, &ours, ends);
-        let active = || listed.active.values().flatten();
         let mut idle: Vec<&str> = ahead.iter().map(String::as_str).collect();
-        idle.retain(|&group| !active().any(|it| it.group_id == group));
+        idle.retain(|&group| !listed.is_active(group));
         if !options.keeps_groups_ahead && !idle.is_empty() {
             // The flag accepts all of them, so all are named.
             return Err(Problem(format!(
@@ -258,8 +267,7 @@ fn check_named(chosen: &Filter, groups: &Groups, limit: &Problem) -> Result<(), 
         let text = format!("{limit}; grant it, or name each group with --groups");
         return Err(Problem(text));
     }
-    let mut names: Vec<&str> = groups.coordinators.keys().map(|it| &**it).collect();
-    names.extend(groups.shared.iter().map(|it| it.0.as_str()));
+    let names: Vec<&str> = groups.coordinators.keys().map(|it| &**it).collect();
     match chosen.unmatched(&names) {
         Some(pattern) => Err(Problem(format!("{limit}, and none matches {pattern}"))),
         None => Ok(()),
@@ -381,7 +389,7 @@ mod tests {
     fn a_user_who_cannot_list_all_groups_must_see_one_for_each_pattern() {
         let mut groups = Groups::default();
         groups.coordinators.insert("seen".into(), NodeId(1));
-        groups.shared.push(("queue".into(), NodeId(1)));
+        groups.coordinators.insert("queue".into(), NodeId(1));
         let check = |names: &[&'static str]| {
             let patterns = names
                 .iter()

@@ -33,7 +33,8 @@ pub enum State {
     Conflict,
     /// The topic that the mirror copied no longer exists.
     SourceGone,
-    /// The source no longer continues the records that the mirror has.
+    /// The source no longer continues the records that the mirror has, or the mirror has missed
+    /// tombstones or markers.
     Diverged,
     /// The next records are in message format 0 or 1.
     OldFormat,
@@ -57,6 +58,47 @@ impl State {
 
     pub const fn is_healthy(self) -> bool {
         matches!(self, Self::Mirroring | Self::Promoted)
+    }
+}
+
+/// The mark of a mirror that may have missed tombstones or markers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Doubt {
+    Unverified,
+    /// A comparison has found a difference.
+    Confirmed,
+}
+
+impl Doubt {
+    /// The config whose value is the mark. Every release accepts it, and a value of 100 years keeps
+    /// the mirror's own tombstones for the comparison.
+    pub const KEY: &str = "delete.retention.ms";
+
+    pub fn of(value: &str) -> Option<Self> {
+        let all = [Self::Unverified, Self::Confirmed];
+        all.into_iter().find(|it| it.value() == value)
+    }
+
+    pub(super) fn value(self) -> &'static str {
+        match self {
+            Self::Unverified => "3155760000001",
+            Self::Confirmed => "3155760000002",
+        }
+    }
+
+    pub(super) fn describe(self) -> (State, &'static str) {
+        match self {
+            Self::Unverified => (
+                State::Unknown,
+                "the source may have removed tombstones or markers before they were copied; a \
+                 running copier compares the topic, and then ends this state",
+            ),
+            Self::Confirmed => (
+                State::Diverged,
+                "the source has removed tombstones or markers before they were copied; delete the \
+                 mirror, so that it is copied again",
+            ),
+        }
     }
 }
 
@@ -100,6 +142,8 @@ pub struct TopicStatus {
     pub is_awaited: bool,
     /// Whether its only conflict is that it has deleted all of the source's offsets.
     pub has_aged: bool,
+    /// The mirror's mark, which does not keep it from being copied.
+    pub doubt: Option<Doubt>,
     /// The groups that have offsets for the topic on the source. Only [`super::status`] lists them.
     pub groups: Vec<GroupStatus>,
 }
@@ -168,6 +212,8 @@ pub struct Promotion {
     pub groups_at_start: Vec<String>,
     /// The topics that a forced promotion has left with an empty `cleanup.policy`.
     pub without_policy: Vec<String>,
+    /// The topics of a forced promotion that may have missed tombstones or markers.
+    pub unverified: Vec<String>,
     pub aborted: Vec<Aborted>,
     /// Why a forced promotion has left out a topic, or could not reach some partitions. Those are
     /// promoted too, and their leaders abort the open transactions by themselves within minutes.

@@ -61,7 +61,8 @@ async fn attempt(clusters: &Clusters) -> Result<(Vec<TopicStatus>, Option<Proble
     if let Some(limit) = &theirs.limit {
         clusters.io.warn(limit);
     }
-    let ours = offsets::of_target(&clusters.target, theirs.offsets.keys()).await;
+    let is_shared = |it: &str| theirs.shared.contains_key(it);
+    let ours = offsets::of_target(&clusters.target, theirs.offsets.keys(), is_shared).await;
     let (mut topics, ends) = inspect(clusters, &pairs.iter().collect::<Vec<_>>()).await;
     let mut groups = compare_groups(&theirs, &ours, &ends);
     for topic in &mut topics {

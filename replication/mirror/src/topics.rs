@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use client::BrokerError;
 use client::admin::milliseconds;
@@ -11,7 +12,7 @@ use wire::messages::{create_partitions, create_topics};
 
 use super::configs::{self, COMPACTION_KEYS, Configs, Described, POLICY_KEY, Setting};
 use super::remote::{Clusters, Name, Remote, Topic, View};
-use super::report::{Problem, State, TopicStatus};
+use super::report::{Doubt, Problem, State, TopicStatus};
 use crate::mutants::{Mutant, is_on};
 
 /// The most partitions that one request creates, so that it ends well before its timeout.
@@ -55,6 +56,12 @@ pub(super) struct Pair {
     origin: String,
     policy: String,
     copy_policy: String,
+    /// The mirror's mark, which takes the place of the source's `delete.retention.ms`.
+    pub(super) doubt: Option<Doubt>,
+    /// The mark that [`configure`] gives to the mirror.
+    wanted_doubt: Option<Doubt>,
+    /// The source's `delete.retention.ms`.
+    retention: String,
     /// The configs that the mirror lacks.
     pub(super) changes: Vec<Setting>,
     /// Names the source topic's configs that the target cannot have.
@@ -78,6 +85,9 @@ impl Pair {
             origin: origin.map_or_default(|it| it.to_string()),
             policy: String::new(),
             copy_policy: String::new(),
+            doubt: None,
+            wanted_doubt: None,
+            retention: String::new(),
             changes: Vec::new(),
             config_warnings: Vec::new(),
         }
@@ -108,6 +118,25 @@ impl Pair {
         }
     }
 
+    /// Returns for how long the source keeps tombstones and markers, or zero if that is not known.
+    pub(super) fn retention(&self) -> Duration {
+        Duration::from_millis(self.retention.parse().unwrap_or(0))
+    }
+
+    /// Plans a change of the mirror's mark. A mark that is being removed no longer counts.
+    pub(super) fn want_doubt(&mut self, wanted: Option<Doubt>) {
+        // The mirror of a marked mirror keeps that mark.
+        let wanted = wanted.max(Doubt::of(&self.retention));
+        if self.relation != Relation::Mirror || wanted == self.doubt {
+            return;
+        }
+        let value = wanted.map_or_else(|| self.retention.clone(), |it| it.value().to_owned());
+        self.changes.retain(|it| it.0 != Doubt::KEY);
+        self.changes.push((Doubt::KEY.to_owned(), value));
+        self.doubt = self.doubt.min(wanted);
+        self.wanted_doubt = wanted;
+    }
+
     pub(super) fn differing_configs(&self) -> Option<String> {
         let keys = self.changes.iter().map(|(key, _)| key.clone());
         let keys = keys.reduce(|all, key| format!("{all}, {key}"))?;
@@ -121,7 +150,10 @@ impl Pair {
             Relation::Mirror if self.config_state() == ConfigState::CompactsDifferently => {
                 (State::Unknown, differing.as_deref())
             }
-            Relation::Mirror => (State::Mirroring, differing.as_deref()),
+            Relation::Mirror => match self.doubt.map(Doubt::describe) {
+                Some((state, reason)) => (state, Some(reason)),
+                None => (State::Mirroring, differing.as_deref()),
+            },
             Relation::Ordinary => (State::Promoted, None),
             Relation::Missing => (State::Missing, Some("no copier has created the mirror yet")),
             Relation::Gone(reason) => (State::SourceGone, Some(&**reason)),
@@ -139,6 +171,7 @@ impl Pair {
             is_compacted: self.policy.contains("compact"),
             is_awaited: !(self.is_reversed || is_deleted),
             has_aged: false,
+            doubt: self.doubt,
             groups: Vec::new(),
         }
     }
@@ -153,6 +186,8 @@ impl Pair {
                 && self.source.is_some()
                 && copy.get(SOURCE_KEY) == self.origin;
             self.copy_policy = copy.get(POLICY_KEY).into();
+            self.doubt = Doubt::of(copy.get(Doubt::KEY));
+            self.wanted_doubt = self.doubt;
         }
         match (source, copy) {
             (Ok(source), Ok(copy)) => self.relate(source.as_ref(), copy.as_ref()),
@@ -181,6 +216,10 @@ impl Pair {
             ));
         }
         (self.changes, self.config_warnings) = source.missing_from(copy);
+        self.retention = source.get(Doubt::KEY).into();
+        if self.doubt.is_some() {
+            self.changes.retain(|it| it.0 != Doubt::KEY);
+        }
         Relation::Mirror
     }
 }
@@ -393,6 +432,7 @@ pub(super) async fn configure(target: &Remote, pairs: &mut [Pair]) -> Result<(),
                 );
             } else {
                 pair.changes.clear();
+                pair.doubt = pair.wanted_doubt;
             }
             if is_outdated && !pair.copy_policy.is_empty() {
                 kept.push(fenced(pair, vec![(POLICY_KEY.to_owned(), String::new())]));

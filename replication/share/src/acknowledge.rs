@@ -2,7 +2,8 @@
 
 use types::{Monotonic, Offset, OffsetRange};
 
-use crate::window::{Change, Changes, Limits, Window};
+use crate::mutants::{self, Mutant};
+use crate::window::{Change, Changes, Limits, Run, Window};
 
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
@@ -78,16 +79,30 @@ pub(crate) fn plan<'a>(
     for ack in acks {
         let mut next = offset(ack.first)?;
         for same in ack.types.chunk_by(|left, right| left == right) {
+            let named = next;
             let start = next.max(first);
             next = match ack.types {
                 [_] => offset(ack.last + 1)?,
                 _ => next.advance(u32::try_from(same.len()).map_err(|_| AckError::Invalid)?),
             };
+            let ignored = OffsetRange {
+                start: named,
+                end: start.min(next),
+            };
+            // A Reject that succeeds promises a dead letter, which only a mark provides.
+            if same[0] == REJECT
+                && limits.has_dead_letter_topic
+                && !covers(window, ignored, Run::is_marked)
+                && !mutants::is_on(Mutant::LateRejectSucceeds)
+            {
+                return Err(AckError::NotHeld);
+            }
             if start >= next {
                 continue;
             }
             let offsets = OffsetRange { start, end: next };
-            if !holds(window, member, offsets) {
+            let is_holder = |run: &Run| run.lock.as_ref().is_some_and(|it| *it.member == *member);
+            if !covers(window, offsets, is_holder) {
                 return Err(AckError::NotHeld);
             }
             let change = match same[0] {
@@ -103,12 +118,12 @@ pub(crate) fn plan<'a>(
     Ok(())
 }
 
-fn holds(window: &Window, member: &str, offsets: OffsetRange) -> bool {
+/// Returns whether each of the offsets is in a wanted run.
+fn covers(window: &Window, offsets: OffsetRange, is_wanted: impl Fn(&Run) -> bool) -> bool {
     let mut next = offsets.start;
     let first = window.runs().partition_point(|it| it.offsets.end <= next);
     for run in &window.runs()[first..] {
-        let is_holder = run.lock.as_ref().is_some_and(|it| *it.member == *member);
-        if next >= offsets.end || run.offsets.start > next || !is_holder {
+        if next >= offsets.end || run.offsets.start > next || !is_wanted(run) {
             break;
         }
         next = run.offsets.end;

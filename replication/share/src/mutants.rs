@@ -27,5 +27,9 @@ types::mutants! {
         PartialAcknowledgement,
         /// The offsets before an outdated read are finished as a gap.
         AcquiredAfterStaleRead,
+        /// A record that the log has deleted is finished although a member holds it.
+        RetentionEndsLock,
+        /// The Reject of a finished record succeeds, although it gets no dead letter.
+        LateRejectSucceeds,
     }
 }

@@ -333,9 +333,13 @@ impl SharePartition {
         }
     }
 
-    /// Finishes the records below `end`, the log start offset (W8).
+    /// Finishes the records below `end`, the log start offset, that no member holds (W8). Call this
+    /// before each acquisition, because a lock may have ended.
     pub fn set_log_start(&mut self, now: Monotonic, end: Offset) {
-        let start = self.window().map_or(end, Window::start);
+        if self.window().is_none_or(|it| it.start() >= end) {
+            return;
+        }
+        let start = self.window().map_or(end, Window::first_free);
         if start < end {
             self.apply(now, &[(OffsetRange { start, end }, Change::Delete)]);
         }

@@ -163,6 +163,12 @@ impl Window {
         first.map_or(self.end, |it| it.offsets.start)
     }
 
+    /// Returns the first offset that is neither locked nor marked, or else the end.
+    pub(crate) fn first_free(&self) -> Offset {
+        let first = self.runs.iter().find(|it| !it.is_marked() && !it.is_held());
+        first.map_or(self.end, |it| it.offsets.start)
+    }
+
     pub(crate) fn has_marks(&self) -> bool {
         self.has_marks
     }
@@ -281,8 +287,12 @@ impl Window {
 }
 
 impl Run {
-    fn is_marked(&self) -> bool {
+    pub(crate) fn is_marked(&self) -> bool {
         self.failed > ATTEMPTS
+    }
+
+    fn is_held(&self) -> bool {
+        self.lock.is_some() && !mutants::is_on(Mutant::RetentionEndsLock)
     }
 
     /// Returns whether the run is still unfinished (W2). Every record that is rejected or given up
@@ -340,6 +350,8 @@ impl Run {
             Change::Accept => counts.accepted += count,
             // Its headers still reach the dead-letter topic.
             Change::Delete if self.is_marked() => return true,
+            // Its holder may still reject it.
+            Change::Delete if self.is_held() => return true,
             Change::Delete => counts.deleted += count,
             Change::Skip => {}
             Change::Settle(_) if !self.is_marked() => return true,

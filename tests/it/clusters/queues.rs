@@ -150,7 +150,10 @@ fn a_new_leader_copies_the_dead_letters_without_a_worker() {
     let (mut nodes, addresses, [leader, ..]) = cluster("queue-dead-letters", 3, &[]);
     let configs =
         "errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true";
+    let enable = "errors.deadletterqueue.group.enable=true";
+    nodes.run_ok(&format!("topic create dlq.jobs -c {enable}"), b"");
     nodes.run_ok(&format!("config set --group {GROUP} {configs}"), b"");
+    nodes.run_ok("topic delete dlq.jobs", b"");
     produce(&addresses, 2);
     create_group(&addresses, GROUP, 1);
     let mut worker = Worker::new(&addresses, "a");
@@ -165,6 +168,9 @@ fn a_new_leader_copies_the_dead_letters_without_a_worker() {
     nodes.spawn(leader, &[ONE_COORDINATOR.to_owned()]);
     nodes.await_log(leader, " ready");
     nodes.await_health();
+    let refused = nodes.run("topic delete jobs", b"");
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(error.contains("has dead letters that wait"), "{error}");
     let creates = "errors.deadletterqueue.auto.create.topics.enable=true";
     nodes.run_ok(&format!("config set --brokers {creates}"), b"");
     await_offsets(&addresses, (2, 0));

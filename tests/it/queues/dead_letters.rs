@@ -19,6 +19,7 @@ use crate::support::{Caller, Node, Scratch, such_that, wait_for};
 
 const NAME: &str = "errors.deadletterqueue.topic.name";
 const COPY: &str = "errors.deadletterqueue.copy.record.enable";
+const OWNER: &str = "errors.deadletterqueue.owner";
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
 const REJECTED: &str = "Offset rejected by client.";
 
@@ -57,6 +58,13 @@ impl Queue {
     fn choose(&self, topic: &str) {
         self.run(&format!(
             "config set --group {GROUP} {NAME}={topic} {COPY}=true"
+        ));
+    }
+
+    /// Chooses a topic as `mirror access` does, which it need not be able to take dead letters.
+    fn choose_unchecked(&self, topic: &str) {
+        self.run(&format!(
+            "config set --group {GROUP} {NAME}={topic} {COPY}=true {OWNER}="
         ));
     }
 
@@ -177,7 +185,9 @@ fn each_cause_gives_a_dead_letter_which_can_be_sent_back() {
 #[test]
 fn a_record_waits_for_its_topic_through_a_crash_and_needs_no_worker() {
     let queue = Queue::new("dead-wait", &[]);
+    queue.create("dlq.jobs");
     queue.run(&format!("config set --group {GROUP} {NAME}=dlq.jobs"));
+    queue.run("topic delete dlq.jobs");
     produce(&queue.addresses, 1);
     queue.reject(1);
     let queue = queue.restart(&[]);
@@ -194,7 +204,11 @@ fn a_record_waits_for_its_topic_through_a_crash_and_needs_no_worker() {
 fn waits_because(name: &str, prepare: impl FnOnce(&Queue), reason: &str) {
     let queue = Queue::new(name, &[]);
     prepare(&queue);
-    queue.choose("dlq.bad");
+    let output = (queue.cli).run(&format!("config set --group {GROUP} {NAME}=dlq.bad"));
+    // A mirror takes dead letters once it is promoted.
+    let is_refused = String::from_utf8_lossy(&output.stderr).contains(reason);
+    assert_eq!(is_refused, reason != "is a mirror");
+    queue.choose_unchecked("dlq.bad");
     produce(&queue.addresses, 1);
     queue.reject(1);
     queue.cli.broker.await_log(reason);
@@ -251,7 +265,7 @@ fn a_record_that_is_too_large_waits_while_others_pass() {
 #[test]
 fn a_deleted_record_leaves_its_headers_and_a_cleared_name_gives_up() {
     let queue = Queue::new("dead-deleted", &[]);
-    queue.choose("dlq.jobs");
+    queue.choose_unchecked("dlq.jobs");
     produce(&queue.addresses, 2);
     queue.reject(2);
     queue.run("topic trim jobs --before 1 --execute");
@@ -260,13 +274,48 @@ fn a_deleted_record_leaves_its_headers_and_a_cleared_name_gives_up() {
     assert_eq!(queue.cli.consumed("dlq.jobs -f %V,"), b"-1,3,");
     queue.await_outcome("deleted", 1);
 
-    queue.choose("dlq.missing");
+    queue.choose_unchecked("dlq.missing");
     produce(&queue.addresses, 1);
     queue.reject(1);
     queue.await_blocked(1);
     assert_eq!(queue.replace(&[]), 0);
     await_offsets(&queue.addresses, (3, 0));
     queue.await_outcome("given_up", 1);
+}
+
+#[test]
+fn a_record_that_is_trimmed_while_it_is_locked_gets_a_dead_letter() {
+    let queue = Queue::new("dead-trimmed", &[]);
+    queue.create("dlq.jobs");
+    queue.choose("dlq.jobs");
+    produce(&queue.addresses, 1);
+    let mut holder = Worker::new(&queue.addresses, "a");
+    assert_eq!(holder.take(1), [(0, 1)]);
+    queue.run("topic trim jobs --before 1 --execute");
+    produce(&queue.addresses, 1);
+    let mut other = Worker::new(&queue.addresses, "b");
+    assert_eq!(other.take(1), [(1, 1)]);
+    assert_eq!(holder.acknowledge(&[(0, REJECT)]), ErrorCode::None);
+    await_offsets(&queue.addresses, (1, 1));
+    let letters = queue.cli.records("dlq.jobs");
+    assert_eq!(letters[0]["headers"], json!(headers(0, 1, REJECTED)));
+}
+
+#[test]
+fn a_topic_is_not_deleted_while_its_dead_letters_wait() {
+    let queue = Queue::new("dead-source", &[]);
+    queue.choose_unchecked("dlq.jobs");
+    produce(&queue.addresses, 1);
+    queue.reject(1);
+    let queue = queue.restart(&[]);
+    let error = queue.cli.run_failing("topic delete jobs");
+    assert!(error.contains("has dead letters that wait"), "{error}");
+    queue.run("topic create other");
+    queue.run("topic delete other");
+    queue.create("dlq.jobs");
+    await_offsets(&queue.addresses, (1, 0));
+    queue.run("topic delete jobs");
+    assert_eq!(queue.cli.consumed("dlq.jobs"), b"job\n");
 }
 
 #[test]
@@ -299,13 +348,12 @@ fn a_wrong_name_is_refused() {
     assert!(set("dlq.a/b").contains("can contain only"));
     queue.run("config set --brokers errors.deadletterqueue.topic.name.prefix=");
     assert!(set("__consumer_offsets").contains("must not begin with __"));
+    assert!(set("anything").contains("does not exist; create it"));
+    queue.create("anything");
     queue.choose("anything");
     let invalid = ErrorCode::InvalidConfig.code();
     assert_eq!(queue.replace(&[(NAME, "..")]), invalid);
-    assert_eq!(
-        queue.replace(&[("errors.deadletterqueue.owner", "User:admin@::1")]),
-        invalid
-    );
+    assert_eq!(queue.replace(&[(OWNER, "User:admin@::1")]), invalid);
 }
 
 #[test]
@@ -317,7 +365,9 @@ fn whoever_sets_the_topic_must_be_able_to_make_the_copy() {
         grant(&mut Caller::new(queue.addresses[0], "admin"), permission);
     };
     let queue = Queue::new("dead-rights", ADMIN);
-    queue.run(&format!("config set --group {GROUP} {NAME}=dlq.other"));
+    queue.run(&format!(
+        "config set --group {GROUP} {NAME}=dlq.other {OWNER}="
+    ));
     queue.create("dlq.jobs");
     produce(&queue.addresses, 1);
     queue.reject(1);
@@ -337,6 +387,8 @@ fn whoever_sets_the_topic_must_be_able_to_make_the_copy() {
         assert!(error.contains("needs Write"), "{error}");
     }
     assert_eq!(queue.replace(&[(NAME, "dlq.third")]), acls::TOPIC.1.code());
+    let unowned = queue.replace(&[(NAME, "dlq.jobs"), (OWNER, "")]);
+    assert_eq!(unowned, ErrorCode::InvalidConfig.code());
     assert_eq!(queue.replace(&[(NAME, "dlq.jobs"), (COPY, "true")]), 0);
     queue.cli.broker.await_log("lacks Read on topic jobs");
     assert_eq!(queue.cli.consumed("dlq.jobs"), b"");

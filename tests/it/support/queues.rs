@@ -61,6 +61,7 @@ pub(crate) fn create_group(addresses: &[SocketAddr], group: &str, count: i32) {
         topics: vec![m::alter_share_group_offsets::Topic {
             topic_name: TOPIC.to_owned(),
             partitions: (0..count).map(start).collect(),
+            ..Default::default()
         }],
     };
     ask(addresses, &reset, 0, |it| {

@@ -197,7 +197,7 @@ const TRANSACTIONS_MUTANTS: &[Mutant] = &[
     Mutant::Controller(Controller::NewDurabilityTrusted),
 ];
 
-/// The mutants that queues runs catch. The simulation of the coordinator catches all those of the
+/// The mutants that queues runs catch. The simulations of the state machines catch all those of the
 /// share crate, and those here show that whole nodes would reveal them too.
 const QUEUES_MUTANTS: &[Mutant] = &[
     Mutant::Share(Share::WindowSurvivesReset),
@@ -229,6 +229,9 @@ const MIRROR_MUTANTS: &[Mutant] = &[
     Mutant::Mirror(Mirror::OffsetsBeforeReplication),
     Mutant::Mirror(Mirror::PromotedWhileBehind),
     Mutant::Mirror(Mirror::UnreplicatedIgnored),
+    Mutant::Mirror(Mirror::ShareGroupsIgnored),
+    Mutant::Mirror(Mirror::TrimsBeforeOffsets),
+    Mutant::Mirror(Mirror::MissedTombstonesIgnored),
 ];
 
 /// The mutants that only tiered runs catch. The others of `tier` need rarer interleavings, and are
@@ -480,7 +483,8 @@ mod tests {
         // A directed test catches `TruncationCancelled`.
         assert_eq!(broker.count() + 1, Broker::ALL.len());
         let serving = all().filter(|it| matches!(it, Mutant::Serving(_)));
-        assert_eq!(serving.count(), Serving::ALL.len());
+        let directed = [Serving::DeletionDiscardsLetters];
+        assert_eq!(serving.count() + directed.len(), Serving::ALL.len());
         let config = all().filter(|it| matches!(it, Mutant::Config(_)));
         assert_eq!(config.count(), Config::ALL.len());
         let mirror = all().filter(|it| matches!(it, Mutant::Mirror(_)));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use config::dead_letters::OWNER;
 use config::{
     ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_group,
     describe_logger, describe_topic, describe_topic_keys,
@@ -123,6 +124,12 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
             };
             result.configs.push(read_only(name, value));
         }
+    }
+    if kind == RESOURCE_GROUP && keys.into_iter().flatten().any(|key| key == OWNER) {
+        let image = context.shard.image();
+        let owner = image.group_configs(name).and_then(|it| it.get(OWNER));
+        let owner = owner.cloned().unwrap_or_default();
+        result.configs.push(read_only(OWNER, owner));
     }
     result
 }

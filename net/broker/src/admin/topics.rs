@@ -337,10 +337,15 @@ fn created(
     }
 }
 
+/// The reason why each of some topics must not be deleted yet.
+type Refusals = BTreeMap<TopicId, (ErrorCode, String)>;
+
+/// Handles DeleteTopics. `refuse` returns the topics that are still needed, by a deadline.
 pub(crate) async fn delete_topics(
     context: &RequestContext<'_>,
     controller: &ControllerClient,
     request: &Request,
+    refuse: impl AsyncFnOnce(Vec<TopicId>, Monotonic) -> Refusals,
 ) -> HandlerResult {
     let body: delete_topics::Request = decode(request)?;
     let deadline = deadline(request, body.timeout_ms);
@@ -353,6 +358,7 @@ pub(crate) async fn delete_topics(
     };
     let mut parsed: Vec<Result<TopicReference, Failure>> = requested.iter().map(parse).collect();
     let mut mutations = Mutations::of(context, request, deadline);
+    refuse_needed(context.shard, &mut parsed, deadline, refuse).await;
     mutations.admit(&mut parsed, deletion).await;
     let control = Control::DeleteTopics(parsed.iter().flatten().cloned().collect());
     let executed = match controller.execute_for(context, control, deadline).await {
@@ -397,6 +403,25 @@ pub(crate) async fn delete_topics(
         ..Default::default()
     };
     respond(&response, request.version, codes)
+}
+
+async fn refuse_needed(
+    shard: &Shard,
+    parsed: &mut [Result<TopicReference, Failure>],
+    deadline: Monotonic,
+    refuse: impl AsyncFnOnce(Vec<TopicId>, Monotonic) -> Refusals,
+) {
+    let id_of = |it: &Result<TopicReference, Failure>| match it.as_ref().ok()? {
+        TopicReference::Name(name) => Some(shard.image().topic_named(name.as_str())?.id),
+        TopicReference::Id(id) => Some(shard.image().topic(*id)?.id),
+    };
+    let ids: Vec<TopicId> = parsed.iter().filter_map(id_of).collect();
+    let refusals = refuse(ids, deadline).await;
+    for topic in parsed {
+        if let Some((code, text)) = id_of(topic).and_then(|id| refusals.get(&id)) {
+            *topic = Err((*code, Some(text.clone())));
+        }
+    }
 }
 
 fn log_deletion(context: &RequestContext<'_>, request: &Request, topic: &str, id: TopicId) {

@@ -319,7 +319,7 @@ async fn execute(
         ApiKey::InitProducerId => produce::init_producer_id(context, transactions, request).await,
         ApiKey::DescribeProducers => produce::describe_producers(context, request).await,
         ApiKey::CreateTopics => admin::create_topics(context, controller, request).await,
-        ApiKey::DeleteTopics => admin::delete_topics(context, controller, request).await,
+        ApiKey::DeleteTopics => share::delete_topics(context, &services.shares, request).await,
         ApiKey::CreatePartitions => admin::create_partitions(context, controller, request).await,
         ApiKey::DescribeConfigs => {
             admin::describe_configs(context, &services.sharded_clients, request).await

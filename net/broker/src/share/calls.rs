@@ -169,6 +169,10 @@ impl peer::Service for Shares {
             calls::Resume::KIND => {
                 serve_call(&body, version, async |it| Some(self.resume_here(it).await)).await
             }
+            calls::FindDeadLetters::KIND => {
+                let find = async |it| Some(self.find_dead_letters(&it).await);
+                serve_call(&body, version, find).await
+            }
             _ => serve_call(&body, version, async |_: calls::Open| None).await,
         };
         vec![Chunk::Memory(response)]

@@ -140,7 +140,8 @@ impl Packer<'_> {
     fn add(&mut self, letter: DeadLetter, record: Option<&Record<'_>>) {
         let envelope = self.envelope;
         // The count of a deleted record is unknown, and starting again could loop for ever.
-        let hops = (envelope.counts_hops).then(|| record.map_or(HOPS_MAX, hops).saturating_add(1));
+        let next_hop = |record| hops(record).saturating_add(1);
+        let hops = (envelope.counts_hops).then(|| record.map_or(HOPS_MAX, next_hop));
         if hops > Some(HOPS_MAX) {
             return self.settle(letter, Fate::GivenUp);
         }
@@ -304,13 +305,20 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_dead_letter_makes_no_further_hop() {
+    fn a_deleted_dead_letter_makes_one_last_hop() {
         let envelope = Envelope {
             counts_hops: true,
             ..envelope(10_000)
         };
         let all = packed_in(&envelope, &[0, 1], &[source(1, &[10])]);
-        assert_eq!(all.fates, [(at(0), Fate::GivenUp), (at(1), Fate::Copied)]);
+        assert_eq!(
+            all.fates,
+            [(at(0), Fate::CopiedEmpty), (at(1), Fate::Copied)]
+        );
+        let batch = Batch::parse(all.batch.as_ref().unwrap()).unwrap();
+        let records = Records::new(batch.header(), batch.body());
+        let counts: Vec<_> = records.map(|it| hops(&it.unwrap())).collect();
+        assert_eq!(counts, [HOPS_MAX, 1]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod acknowledge;
 mod buffer;
 mod calls;
 mod copier;
+mod deletion;
 mod driver;
 mod fetch;
 mod heartbeat;
@@ -32,6 +33,7 @@ mod visit;
 
 pub(crate) use acknowledge::share_acknowledge;
 pub(crate) use calls::serve_peer;
+pub(crate) use deletion::delete_topics;
 pub(crate) use fetch::share_fetch;
 pub(crate) use heartbeat::share_group_heartbeat;
 #[cfg(test)]

@@ -26,6 +26,7 @@ use crate::api::{
 };
 use crate::controller::{default_deadline, require_level};
 use crate::groups::{allowed_group, group_code, high_watermarks, submit};
+use crate::mutants::{self, Mutant};
 use crate::shard::log_event;
 
 /// Handles DescribeShareGroupOffsets.
@@ -172,6 +173,13 @@ fn plan_reset(
 ) -> alter::TopicResponse {
     let image = context.shard.image();
     let found = context.topic_named(op::Read, &image, &topic.topic_name);
+    let found = found.and_then(|it| {
+        let is_late = !topic.mirror_id.is_zero() && (it.id != topic.mirror_id || !it.is_mirror());
+        if is_late && !mutants::is_on(Mutant::LateCommitAccepted) {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        Ok(it)
+    });
     let plan = |it: &alter::Partition| {
         let planned = found.and_then(|topic| {
             let (id, _) = find_partition(topic.into_inner(), it.partition_index)?;

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::dead_letters::{self, GROUP_ENABLE, OWNER, TOPIC_NAME};
+use config::dead_letters::{self, OWNER, TOPIC_NAME};
 use config::{NodeConfig, TopicConfig};
 use controller::Image;
 use controller::image::Configs;
 use coordinator::GroupId;
-use record::{Invalid, Keys};
+use record::Invalid;
 use runtime::Queue;
 use storage::{AppendError, FirstSequence};
 use types::limits::FRAME_SIZE_MAX;
@@ -52,24 +52,15 @@ pub(super) fn find(led: &Led) -> Result<Target, String> {
     let checked = dead_letters::check_name(node, &image, name);
     checked.map_err(|refusal| format!("{TOPIC_NAME}: {refusal}"))?;
     let source = image.topic(id.topic).ok_or("their topic was deleted")?;
-    let topic = image.topic_named(name);
-    if topic.is_none() && !dead_letters::creates_topics(node, &image) {
-        return Err(format!("topic {name} does not exist"));
-    }
+    let topic = dead_letters::find_topic(node, &image, name)?;
     authorize(node, &image, configs, source.name.as_str(), name)?;
     let Some(topic) = topic else {
         return Ok(Target::Missing(name.to_owned()));
     };
     let config = led.shard.topic_config(topic.id);
     let config = config.unwrap_or_else(|| Rc::new(TopicConfig::effective(node, &image, topic)));
-    if !dead_letters::is_enabled(topic) {
-        return Err(format!("topic {name} lacks {GROUP_ENABLE}=true"));
-    } else if topic.is_mirror() {
+    if topic.is_mirror() {
         return Err(format!("topic {name} is a mirror, which is read-only"));
-    } else if config.keys() == Keys::Required {
-        return Err(format!(
-            "topic {name} is compacted, which would delete dead letters"
-        ));
     }
     let index = id.partition.index().checked_rem(topic.partitions.len());
     let index = index.and_then(|it| PartitionIndex::new(it.try_into().ok()?));

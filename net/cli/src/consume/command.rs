@@ -425,7 +425,8 @@ impl GroupReader<'_> {
     }
 
     /// Waits until the output takes the last record, and returns whether to print it. Until its
-    /// first byte is written, a rebalance can give the record to another member without repeating it.
+    /// first byte is written, a rebalance can give the record to another member without repeating
+    /// it.
     fn await_output(&self, consumer: &Kept<GroupConsumer>, interrupt: &Interrupt) -> bool {
         loop {
             self.print_warnings(consumer);

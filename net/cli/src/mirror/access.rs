@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use broker::causes::with_causes;
 use client::admin::{QuotaChange, QuotaEntity, Quotas, Users};
 use client::blocking::{Admin, Cluster};
+use config::dead_letters::OWNER;
 use controller::acl::{Acl, Acls, Operation, Permission, REQUEST_ACLS_MAX, ResourceType};
 use mirror::Side;
 use sasl::Mechanism;
@@ -75,7 +76,7 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
     let mut pair = Pair::connect(clusters)?;
     let (source, target) = (pair.on(Side::Source, read)?, pair.on(Side::Target, read)?);
     let mut plan = Plan::new(&source, &target)?;
-    let (missing, unread) = group_configs::missing(&mut pair)?;
+    let (missing, unread) = group_configs::missing(clusters, &mut pair)?;
     plan.missing_group_configs = missing;
     let changes_principals = source.acls.is_some() && settings::compare(&mut pair)?;
     if source.acls.is_none() {
@@ -232,8 +233,8 @@ impl Plan {
     /// Returns the group, key and value of each missing group config.
     fn group_configs(&self) -> Vec<[&str; 3]> {
         let mut all = Vec::new();
-        for GroupConfigs { group, changes } in &self.missing_group_configs {
-            for it in changes {
+        for GroupConfigs { group, changes, .. } in &self.missing_group_configs {
+            for it in changes.iter().filter(|it| it.name != OWNER) {
                 all.push([
                     group.as_str(),
                     it.name.as_str(),

@@ -8,35 +8,46 @@ use mirror::Side;
 use wire::messages::describe_configs::RESOURCE_GROUP;
 use wire::messages::list_config_resources;
 
+use super::args::{Clusters, Selection};
 use super::pair::Pair;
 use crate::config::warn_if_ineffective;
 use crate::connect::describe_error;
 use crate::failure::{Failure, print_stderr};
-
-/// A share group starts over on the target, so with `earliest` it would run every job again.
-const OFFSET_RESET: &str = "share.auto.offset.reset";
 
 /// The configs that one group lacks on the target.
 #[derive(Debug)]
 pub(super) struct GroupConfigs {
     pub(super) group: String,
     pub(super) changes: Vec<ConfigChange>,
+    /// Whether these are its dead-letter configs, whose refusal stops a promotion instead.
+    is_for_dead_letters: bool,
 }
 
 /// Returns the configs to copy and the number of groups whose configs cannot be read. Warns of
 /// those that are left out.
-pub(super) fn missing(pair: &mut Pair) -> Result<(Vec<GroupConfigs>, usize), Failure> {
+pub(super) fn missing(
+    clusters: &Clusters,
+    pair: &mut Pair,
+) -> Result<(Vec<GroupConfigs>, usize), Failure> {
     let mut missing = Vec::new();
     let mut unread = 0;
+    let mut with_dead_letters = Vec::new();
     for group in pair.on(Side::Source, configured_groups)? {
         let resource = ConfigResource::Group(group.clone());
         let theirs = Admin::new(&mut pair.source).configs(&resource);
         let ours = Admin::new(&mut pair.target).configs(&resource);
         match (theirs, ours) {
             (Ok(theirs), Ok(ours)) => {
+                if theirs.iter().any(|it| it.is_own && it.name == TOPIC_NAME) {
+                    with_dead_letters.push(group.clone());
+                }
                 let changes = changes(&group, theirs, &ours);
                 if !changes.is_empty() {
-                    missing.push(GroupConfigs { group, changes });
+                    missing.push(GroupConfigs {
+                        group,
+                        changes,
+                        is_for_dead_letters: false,
+                    });
                 }
             }
             (Err(error), _) | (_, Err(error)) => {
@@ -49,7 +60,34 @@ pub(super) fn missing(pair: &mut Pair) -> Result<(Vec<GroupConfigs>, usize), Fai
             }
         }
     }
+    if !with_dead_letters.is_empty() {
+        missing.extend(missing_for_dead_letters(clusters, with_dead_letters)?);
+    }
     Ok((missing, unread))
+}
+
+fn missing_for_dead_letters(
+    clusters: &Clusters,
+    groups: Vec<String>,
+) -> Result<Vec<GroupConfigs>, Failure> {
+    let options = clusters.options(&Selection::default())?;
+    let found = clusters.finish(mirror::missing_dead_letter_configs(options, groups))?;
+    let found = found.unwrap_or_else(|problem| {
+        print_stderr(&format!(
+            "warning: no dead-letter topic is copied: {problem}"
+        ));
+        Vec::new()
+    });
+    let change = |(name, value)| ConfigChange {
+        name,
+        value: Some(value),
+    };
+    let configs = |(group, settings): (String, Vec<_>)| GroupConfigs {
+        group,
+        changes: settings.into_iter().map(change).collect(),
+        is_for_dead_letters: true,
+    };
+    Ok(found.into_iter().map(configs).collect())
 }
 
 fn configured_groups(cluster: &mut Cluster) -> Result<Vec<String>, Failure> {
@@ -77,11 +115,8 @@ fn changes(group: &str, theirs: Vec<Config>, ours: &[Config]) -> Vec<ConfigChang
     for Config { name, value, .. } in theirs.into_iter().filter(|it| it.is_own) {
         let reason = match ours.iter().find(|it| it.name == name) {
             Some(it) if it.value == value => continue,
-            Some(_) if name == OFFSET_RESET => "it could make the group run finished jobs again",
-            // The copies would have the permissions of this command, and not of their owner.
-            Some(_) if [TOPIC_NAME, COPY_RECORD].contains(&name.as_str()) => {
-                "dead letters are written with the permissions of the user who sets it"
-            }
+            // Without their owner, these would lend the group the permissions of this command.
+            Some(_) if [TOPIC_NAME, COPY_RECORD].contains(&name.as_str()) => continue,
             Some(_) => {
                 changes.push(ConfigChange { name, value });
                 continue;
@@ -102,7 +137,14 @@ pub(super) fn copy(target: &mut Cluster, missing: &[GroupConfigs]) -> Result<(),
         let resource = ConfigResource::Group(it.group.clone());
         let altered = Admin::new(target).alter_configs(&resource, &it.changes);
         warn_if_ineffective(target, &resource);
-        result = result.and(altered);
+        match altered {
+            Err(error) if it.is_for_dead_letters => print_stderr(&format!(
+                "warning: the dead-letter topic of group {} is not copied: {}",
+                it.group,
+                describe_error(&error)
+            )),
+            altered => result = result.and(altered),
+        }
     }
     Ok(result?)
 }
@@ -112,11 +154,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn configs_that_would_repeat_jobs_or_borrow_permissions_are_left_out() {
+    fn configs_that_would_borrow_permissions_are_left_out() {
         let names = [
-            OFFSET_RESET,
             TOPIC_NAME,
             COPY_RECORD,
+            "share.auto.offset.reset",
             "share.isolation.level",
         ];
         let configs = |value: &str| {
@@ -132,6 +174,6 @@ mod tests {
         };
         let changes = changes("g", configs("theirs").into(), &configs("ours"));
         let changed: Vec<_> = changes.iter().map(|it| it.name.as_str()).collect();
-        assert_eq!(changed, names[3..]);
+        assert_eq!(changed, names[2..]);
     }
 }

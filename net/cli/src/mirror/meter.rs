@@ -134,6 +134,7 @@ mod tests {
                 is_compacted: false,
                 is_awaited: true,
                 has_aged: false,
+                doubt: None,
                 groups: Vec::new(),
             };
             let progress = Progress {

@@ -176,6 +176,14 @@ fn write_remarks(text: &mut String, promotion: &Promotion) -> fmt::Result {
         let group = escape_control(group);
         writeln!(text, "group {group} will read a partition from its start")?;
     }
+    for topic in &promotion.unverified {
+        writeln!(
+            text,
+            "{topic} may have keys that its source had deleted, or transactions with another result; \
+             rebuild or check it, and then set its {} again",
+            mirror::Doubt::KEY
+        )?;
+    }
     for topic in &promotion.without_policy {
         writeln!(
             text,
@@ -205,6 +213,7 @@ fn to_json(promotion: &Promotion, lost: Option<&[&TopicStatus]>) -> Value {
         "groups_ahead": promotion.groups_ahead,
         "groups_at_start": promotion.groups_at_start,
         "without_policy": promotion.without_policy,
+        "unverified": promotion.unverified,
         "aborted": aborted.collect::<Vec<_>>(),
         "lost": lost.map(|topics| topics.iter().map(loss).collect::<Vec<_>>()),
     })

@@ -85,7 +85,7 @@ fn text(topics: &[TopicStatus]) -> String {
 }
 
 fn delays_groups(topic: &TopicStatus) -> bool {
-    topic.is_awaited && !topic.state.is_healthy()
+    topic.is_awaited && !topic.state.is_healthy() && topic.doubt.is_none()
 }
 
 /// Describes what a failover would do to a group that is behind.

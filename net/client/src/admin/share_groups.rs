@@ -64,6 +64,7 @@ pub(crate) fn reset_share_offsets(
     let topics = by_topic(partitions, |topic, partitions| alter::Topic {
         topic_name: topic.clone(),
         partitions,
+        ..Default::default()
     });
     let group_id = group.to_owned();
     alter::Request { group_id, topics }

@@ -25,8 +25,8 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A group consumer that runs on the caller's thread. Heartbeats are only sent while the caller
-/// polls for records or calls [`Self::keep_alive`], so a caller that does neither within the session
-/// timeout is removed from the group.
+/// polls for records or calls [`Self::keep_alive`], so a caller that does neither within the
+/// session timeout is removed from the group.
 ///
 /// A record counts as consumed once the caller requests the next one. Consumed offsets are
 /// committed on a rebalance, every five seconds, and on close.

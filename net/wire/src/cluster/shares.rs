@@ -2,7 +2,7 @@
 //!
 //! They are sent only at a metadata level that allows share groups, so every node knows them,
 //! except that release 0.5.0 refuses [`FindStarts`]. [`AppendDeadLetters`] and [`Resume`] need the
-//! level of dead-letter topics.
+//! level of dead-letter topics. Release 0.8.0 refuses [`FindDeadLetters`].
 
 use bytes::Bytes;
 use types::TopicId;
@@ -33,6 +33,11 @@ impl NodeCall for AppendDeadLetters {
 impl NodeCall for Resume {
     const KIND: i8 = 84;
     type Response = Resumed;
+}
+
+impl NodeCall for FindDeadLetters {
+    const KIND: i8 = 85;
+    type Response = FoundDeadLetters;
 }
 
 message! {
@@ -147,5 +152,20 @@ message! {
     pub struct Resumed {
         /// The number of share-partitions for which the leader has no memory.
         pub refused: i32 [0+],
+    }
+}
+
+message! {
+    /// Asks a group's coordinator in which topics dead letters wait for their copy.
+    pub struct FindDeadLetters {
+        pub group: String [0+],
+    }
+}
+
+message! {
+    pub struct FoundDeadLetters {
+        /// False if the node is not the group's coordinator, or is still loading.
+        pub is_known: bool [0+],
+        pub topic_ids: Vec<TopicId> [0+],
     }
 }

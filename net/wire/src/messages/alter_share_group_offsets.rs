@@ -17,6 +17,9 @@ message! {
     pub struct Topic {
         pub topic_name: String [0+],
         pub partitions: Vec<Partition> [0+],
+        /// Unless it is zero, the topic fails with `POLICY_VIOLATION` if it is not the mirror with
+        /// this ID, so that a late copier cannot move a group. This is a riverrun extension.
+        pub mirror_id: TopicId [0+ tag 20000] default (TopicId::ZERO),
     }
 }
 

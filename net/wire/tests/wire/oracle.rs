@@ -129,9 +129,19 @@ fn check(message: &Served, version: i16, oracle: &Oracle, body: &Bytes) {
     let (debug, bytes) = (oracle.round_trip)(body, version);
     assert_eq!(bytes, body, "{name}: their bytes");
     // They keep our extension as an unknown tag, and have just written it back.
-    let debug = debug.replace(r#"{20000: b"\x01"}"#, "{}");
+    let debug = without_extensions(&debug);
     let (ours, theirs) = (Tree::parse(&ours.debug), Tree::parse(&debug));
     compare(message.fields, version, &ours, &theirs, &name);
+}
+
+fn without_extensions(debug: &str) -> String {
+    let mut parts = debug.split(r#"{20000: b""#);
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        text.push_str("{}");
+        text.push_str(part.split_once(r#""}"#).expect("the tag ends").1);
+    }
+    text
 }
 
 fn compare(fields: &[Field], version: i16, ours: &Tree, theirs: &Tree, path: &str) {

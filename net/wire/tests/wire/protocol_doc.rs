@@ -50,6 +50,7 @@ list these APIs. `net/wire/src/messages` defines them all.
 | MirrorAppend, key 20000 | stores another cluster's batches in a mirror, if its log ends at a given offset, and raises its log start |
 | VerifyReplica, key 20001 | checks about 1 MiB of a leader's or follower's log on its disk, and returns the offsets, epoch and CRC of each batch |
 | tag 20000 of OffsetCommit and CreatePartitions | if true, topics that are not mirrors fail with `POLICY_VIOLATION` |
+| tag 20000 of a topic in AlterShareGroupOffsets | a topic ID; unless it is zero, any topic but the mirror with that ID fails with `POLICY_VIOLATION` |
 
 ## Invalid requests
 

@@ -213,7 +213,7 @@ fn runs_behave_like_one_state_for_each_offset() {
 mod mutants {
     use share::mutants::{Mutant, choose};
 
-    /// The coordinator's simulation catches these too, and all the others.
+    /// The coordinator's simulation catches the mutants that concern calls.
     #[test]
     fn the_mutants_of_the_window_are_caught() {
         for mutant in [
@@ -221,6 +221,7 @@ mod mutants {
             Mutant::OldDeadlineEndsNewLock,
             Mutant::PartialAcknowledgement,
             Mutant::AcquiredAfterStaleRead,
+            Mutant::RetentionEndsLock,
         ] {
             choose(Some(mutant));
             let is_caught = (0..99).any(|it| std::panic::catch_unwind(|| super::run(it)).is_err());

@@ -1,8 +1,10 @@
 //! Records that wait for their copy in a dead-letter topic.
 
+use rng::Rng;
+use share::mutants::{Mutant, choose};
 use share::{
-    Acknowledgement, AcquireMode, Cause, Fate, Limits, Opened, Read, Refusal, SharePartition,
-    Snapshot, Ticket, Token,
+    AckError, Acknowledgement, AcquireMode, Cause, Fate, Limits, Opened, Read, Refusal,
+    SharePartition, Snapshot, Ticket, Token,
 };
 use types::{Monotonic, Offset};
 
@@ -21,13 +23,16 @@ const GOLDEN: &[u8] = include_bytes!("../golden/dead_letters.snapshot");
 
 /// Returns the number of deliveries from a log of three records.
 fn take(partition: &mut SharePartition) -> usize {
+    acquire(partition).deliveries.len()
+}
+
+fn acquire(partition: &mut SharePartition) -> share::Acquired {
     let read = Read {
         offsets: range(0, 3),
         batches: &[batch(0, 3)],
     };
     let mut want = want("a", AcquireMode::RecordLimit, 3);
-    let acquired = partition.acquire(NOW, &KEEPING, (Ticket::default(), 10), &mut want, &read);
-    acquired.deliveries.len()
+    partition.acquire(NOW, &KEEPING, (Ticket::default(), 10), &mut want, &read)
 }
 
 fn marked() -> SharePartition {
@@ -90,6 +95,73 @@ fn retention_leaves_the_marks_and_needs_no_store() {
         (letters(&partition).len(), partition.take_counts().deleted),
         (2, 2)
     );
+}
+
+fn reject(partition: &mut SharePartition, offset: i64) -> Result<(), AckError> {
+    let ack = Acknowledgement {
+        first: offset,
+        last: offset,
+        types: &[REJECT],
+    };
+    partition.acknowledge(NOW, &KEEPING, "a", &[ack]).map(drop)
+}
+
+#[test]
+fn a_reject_leaves_a_mark_or_fails_whenever_the_log_deletes_the_record() {
+    let mut partition = open(Snapshot::starting_at(Offset::ZERO, None));
+    assert_eq!(take(&mut partition), 1);
+    partition.set_log_start(NOW, offset(3));
+    assert!(!partition.is_call_due());
+    assert_eq!(reject(&mut partition, 0), Ok(()));
+    assert_eq!(reject(&mut partition, 0), Ok(()));
+    partition.expire(NOW.after(KEEPING.lock_duration), &KEEPING);
+    partition.set_log_start(NOW, offset(3));
+    assert_eq!(reject(&mut partition, 1), Err(AckError::NotHeld));
+    assert_eq!(letters(&partition), [(0, Cause::Rejected, 1)]);
+    assert_eq!(partition.take_counts().deleted, 2);
+}
+
+/// Returns whether the holder's Reject always succeeds, and each success leaves a mark.
+fn keeps_promises(seed: u64) -> bool {
+    let mut rng = Rng::new(seed);
+    let mut partition = open(Snapshot::starting_at(Offset::ZERO, None));
+    let (mut log_start, mut held) = (0, Vec::new());
+    for _ in 0..12 {
+        let chosen = rng.within(0..3).cast_signed();
+        match rng.below(5) {
+            0 => log_start = log_start.max(chosen + 1),
+            1 => {
+                partition.expire(NOW.after(KEEPING.lock_duration), &KEEPING);
+                held.clear();
+            }
+            2 => {
+                for delivery in acquire(&mut partition).deliveries {
+                    held.extend(delivery.offsets.start.get()..delivery.offsets.end.get());
+                }
+            }
+            _ => {
+                let has_succeeded = reject(&mut partition, chosen).is_ok();
+                let is_marked = letters(&partition).iter().any(|it| it.0 == chosen);
+                if (has_succeeded && !is_marked) || (!has_succeeded && held.contains(&chosen)) {
+                    return false;
+                }
+                held.retain(|it| *it != chosen);
+            }
+        }
+        partition.set_log_start(NOW, offset(log_start));
+    }
+    true
+}
+
+#[test]
+fn no_reject_succeeds_without_a_mark_and_its_mutants_are_caught() {
+    assert_eq!((0..500).find(|&it| !keeps_promises(it)), None);
+    for mutant in [Mutant::RetentionEndsLock, Mutant::LateRejectSucceeds] {
+        choose(Some(mutant));
+        let is_caught = !(0..500).all(keeps_promises);
+        choose(None);
+        assert!(is_caught, "{mutant:?} was not caught");
+    }
 }
 
 #[test]

@@ -207,6 +207,13 @@ impl Model {
 
     pub(crate) fn set_log_start(&mut self, log_start: i64) {
         for offset in 0..log_start {
+            if self
+                .records
+                .get(&offset)
+                .is_some_and(|it| it.lock.is_some())
+            {
+                continue;
+            }
             let was_unfinished = self.records.remove(&offset).is_some() || offset >= self.end;
             self.counts.deleted += u64::from(was_unfinished);
         }

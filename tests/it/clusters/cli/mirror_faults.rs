@@ -3,12 +3,13 @@
 use std::io::Write as _;
 use std::process::Stdio;
 
+use client::admin::ConfigResource;
 use serde_json::{Value, json};
 
 use super::mirrors::{Clusters, Copier};
 use crate::support::acls::AUTHORIZER;
 use crate::support::cli::{Fixture, stderr};
-use crate::support::{Node, Port, Scratch, equal, such_that, wait_for};
+use crate::support::{Caller, Node, Port, Scratch, equal, such_that, wait_for};
 
 fn allowing_everyone(name: &str, setting: &str) -> Fixture {
     let scratch = Scratch::new(name);
@@ -326,7 +327,7 @@ fn access_copies_the_rest_and_fails_if_it_cannot_read_the_configs_of_a_group() {
 }
 
 #[test]
-fn a_share_group_keeps_its_isolation_level_but_not_its_offset_reset() {
+fn a_share_group_keeps_its_configs() {
     let clusters = Clusters::new("mirror-isolation");
     let Clusters { source, target } = &clusters;
     source.run_ok("config set --group q share.auto.offset.reset=earliest");
@@ -335,7 +336,149 @@ fn a_share_group_keeps_its_isolation_level_but_not_its_offset_reset() {
     clusters.copier("").await_copy();
     clusters.await_refusal("q lacks share.isolation.level=read_committed");
     let copied = target.json(&clusters.line("access --execute -o json"));
+    let copied = copied["missing_group_configs"].as_array().unwrap();
     let wanted = json!({ "group": "q", "key": "share.isolation.level", "value": "read_committed" });
-    assert_eq!(copied["missing_group_configs"], json!([wanted]));
+    assert!(copied.len() == 2 && copied.contains(&wanted), "{copied:?}");
+    let _copier = clusters.copier("");
     target.run_ok(&clusters.line("promote --quiet-for 200ms"));
+}
+
+const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
+const ENABLE: &str = "errors.deadletterqueue.group.enable=true";
+
+#[test]
+fn a_share_group_keeps_its_unfinished_jobs_and_its_dead_letter_topic_in_a_failover() {
+    let clusters = Clusters::new("mirror-queue-force");
+    let Clusters { source, target } = &clusters;
+    source.run_ok(&format!("topic create dlq.t -c {ENABLE}"));
+    source.run_ok("config set --group q share.auto.offset.reset=earliest");
+    source.run_ok(&format!("config set --group q {DEAD_LETTERS}=dlq.t"));
+    assert_eq!(source.consumed("t --share-group q -n 1"), b"b\n");
+    let _copier = clusters.copier("");
+    wait_for("the copied start offsets", || {
+        equal(&clusters.status()["groups"][0]["behind"], &0)
+    });
+    wait_for("the copied dead-letter topic", || {
+        such_that(target.run_ok("config get --group q"), |it| {
+            it.contains("dlq.t")
+        })
+    });
+    assert_eq!(
+        target.json("mirror promote --force -o json")["promoted"],
+        json!(["dlq.t", "t"])
+    );
+    target.produce("t --partition 0", b"e\n");
+    assert_eq!(target.consumed("t --share-group q"), b"c\nd\ne\n");
+}
+
+#[test]
+fn a_dead_letter_topic_moves_with_its_owner_or_stops_the_promotion() {
+    let setting = "auto.create.topics.enable=false";
+    let clusters = Clusters {
+        source: allowing_everyone("mirror-owner-source", setting),
+        target: allowing_everyone("mirror-owner-target", "super.users=User:ANONYMOUS"),
+    };
+    let Clusters { source, target } = &clusters;
+    source.run_ok(&format!("topic create t dlq.t -c {ENABLE}"));
+    source.run_ok(&format!("config set --group q {DEAD_LETTERS}=dlq.t"));
+    source.run_ok("consume t --share-group q --exit");
+    let copier = clusters.copier("--groups none");
+    wait_for("a verified copy", || {
+        such_that(target.run(&clusters.line("verify")), |it| {
+            it.status.success()
+        })
+    });
+    copier.stop();
+    clusters.await_refusal("q lacks its dead-letter topic");
+    // The mirror need not exist.
+    target.run_ok("topic delete dlq.t");
+    target.run_ok(&clusters.line("access --execute"));
+    let owner = "errors.deadletterqueue.owner";
+    let request =
+        client::admin::describe_configs(&[ConfigResource::Group("q".into())], Some(&[owner]));
+    let response = Caller::new(target.broker.address(), "test").call(&request, 4);
+    let value = response.results[0].configs[0].value.as_deref();
+    assert_eq!(value, Some("User:ANONYMOUS@127.0.0.1"));
+    let _copier = clusters.copier("");
+    target.run_ok(&clusters.line("promote --quiet-for 200ms"));
+}
+
+#[test]
+fn a_mirror_keeps_deleted_records_until_its_groups_have_passed_them() {
+    let clusters = Clusters::new("mirror-hold");
+    let Clusters { source, target } = &clusters;
+    source.run_ok("topic create u --partitions 1");
+    source.produce("u", b"a\n");
+    source.run_ok("group reset g --topic t --to-earliest --execute");
+    let copier = clusters.copier("");
+    wait_for("the copied records", || {
+        equal(&target.run("consume t u --exit").stdout.len(), &8)
+    });
+    // This conflict holds back all offsets.
+    copier.stop();
+    source.run_ok("topic create out");
+    source.produce("out", b"a\n");
+    target.run_ok("topic create out");
+    source.run_ok("group reset g --topic t --to-latest --execute");
+    source.run_ok("topic trim t --partitions 0 --before 4 --execute");
+    source.run_ok("topic trim u --partitions 0 --before 1 --execute");
+    let _copier = clusters.copier("");
+    wait_for("the trim of the topic without a group", || {
+        equal(&target.consumed("u"), &b"")
+    });
+    source.produce("t --partition 0", b"e\n");
+    wait_for("the next record", || {
+        equal(&target.consumed("t"), &b"b\nc\nd\ne\n")
+    });
+    target.run_ok("topic delete out");
+    wait_for("the trim", || equal(&target.consumed("t"), &b"e\n"));
+}
+
+#[test]
+fn a_mirror_that_has_missed_a_tombstone_is_diverged_and_one_that_has_not_recovers() {
+    let clusters = Clusters {
+        source: allowing_everyone("mirror-tombstone-source", "log.cleaner.backoff.ms=50"),
+        target: Fixture::new("mirror-tombstone-target"),
+    };
+    let Clusters { source, target } = &clusters;
+    source.run_ok(
+        "topic create t u --partitions 1 -c cleanup.policy=compact -c segment.ms=100 \
+         -c min.cleanable.dirty.ratio=0 -c delete.retention.ms=100",
+    );
+    for topic in ["t", "u"] {
+        source.produce(&format!("{topic} -k old"), b"1\n");
+    }
+    let copier = clusters.copier("");
+    wait_for("the copied records", || {
+        equal(&target.run("consume t u --exit").stdout, &b"1\n1\n")
+    });
+    copier.stop();
+    source.produce("t -f json", br#"{"key": "old", "value": null}"#);
+    source.produce("u -k old", b"2\n3\n");
+    wait_for("the compaction", || {
+        let firsts = ["t", "u"].map(|topic| {
+            source.produce(&format!("{topic} -k new"), b"4\n");
+            source.records(topic).remove(0)["offset"].as_i64()
+        });
+        such_that(firsts, |it| it.iter().all(|it| *it > Some(1)))
+    });
+    let copier = clusters.copier("");
+    wait_for("the divergence", || {
+        equal(&clusters.status()["state"], &"diverged")
+    });
+    wait_for("the verified topic", || {
+        let output = target.run(&clusters.line("status --topics u -o json"));
+        let status: Value = serde_json::from_slice(&output.stdout).unwrap();
+        such_that(status, |it| it["state"] == "mirroring" && it["lag"] == 0)
+    });
+    copier.stop();
+    assert_eq!(clusters.status()["state"], "diverged");
+    let forced = target.json("mirror promote --force -o json");
+    assert!(
+        forced["unverified"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("t")),
+        "{forced}"
+    );
 }

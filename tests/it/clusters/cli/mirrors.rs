@@ -251,6 +251,8 @@ fn a_share_group_with_unfinished_records_stops_a_promotion() {
     let _copier = clusters.copier("");
     let line = clusters.line("promote --quiet-for 200ms -o json");
     assert_eq!(target.json(&line)["promoted"], json!(["t"]));
+    target.produce("t --partition 1", b"e\n");
+    assert_eq!(target.consumed("t --share-group q"), b"e\n");
 }
 
 #[test]

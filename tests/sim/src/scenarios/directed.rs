@@ -31,6 +31,7 @@ use crate::rng::Rng;
 
 mod append_times;
 mod clock_jumps;
+mod dead_letters;
 mod deadlines;
 mod empty_starts;
 mod error_codes;

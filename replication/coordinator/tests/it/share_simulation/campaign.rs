@@ -47,7 +47,11 @@ pub(super) mod mutants {
     #[test]
     #[ignore = "it runs many seeds, so it belongs to the gate"]
     fn every_mutant_of_the_leader_is_caught() {
-        assert_caught(share::mutants::Mutant::ALL, share::mutants::choose);
+        use share::mutants::Mutant::{LateRejectSucceeds, RetentionEndsLock};
+        // These concern no call, so the share crate's own random runs catch them.
+        let mut mutants = share::mutants::Mutant::ALL.to_vec();
+        mutants.retain(|it| !matches!(it, RetentionEndsLock | LateRejectSucceeds));
+        assert_caught(&mutants, share::mutants::choose);
     }
 
     #[test]

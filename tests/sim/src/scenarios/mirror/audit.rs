@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::admin::PartitionKey;
-use mirror::{Side, State, TopicStatus};
+use client::admin::{Committed, PartitionKey};
+use mirror::{Doubt, Side, State, TopicStatus};
 
 use super::ledger::{Ledger, OFFSETS, RECORDS, TRANSACTIONS};
 use super::logs::{Content, Found, Log};
@@ -50,12 +50,16 @@ impl Run {
         self.trace("an audit begins");
         let statuses = self.await_copy()?;
         let mut broken = BTreeSet::new();
+        let mut copied = Vec::new();
         for status in statuses {
             let name = status.topic;
             let is_broken = match self.copying_state(&name, status.state) {
                 State::SourceGone => true,
                 State::Diverged => self.compare(&name, true).map(|_| true)?,
-                State::Mirroring => self.compare(&name, false)?,
+                State::Mirroring => {
+                    copied.push(name.clone());
+                    self.compare(&name, false)?
+                }
                 _ => false,
             };
             broken.extend(is_broken.then_some(name));
@@ -75,7 +79,76 @@ impl Run {
                 self.wait(0, 400)?;
             }
         }
+        let deadline = self.simulation().now().after(Self::PATIENCE);
+        while let Some(what) = self.start_behind(&copied)? {
+            if self.simulation().now() > deadline {
+                return fail(RECORDS, what);
+            }
+            self.wait(0, 400)?;
+        }
         Ok(broken)
+    }
+
+    /// Describes a mirror that keeps records which its source has deleted, and which no group has
+    /// passed only there.
+    fn start_behind(&mut self, names: &[String]) -> Checked<Option<String>> {
+        let [source, copy] = Side::BOTH.map(|it| self.leaders(it));
+        for key in self.state.source.partitions() {
+            let theirs = (self.state.source.log(&key)).and_then(|it| source.get(&it));
+            let ours = (self.state.target.log(&key)).and_then(|it| copy.get(&it));
+            let Some((theirs, ours)) = theirs.zip(ours).filter(|_| names.contains(&key.0)) else {
+                continue;
+            };
+            if ours.start < theirs.start && !self.is_needed(&key, ours.start)? {
+                return Ok(Some(format!(
+                    "{key:?} has {theirs:?}, and its copy {ours:?}"
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether a group has passed a record in the source, and not in the target.
+    fn is_needed(&mut self, key: &PartitionKey, offset: i64) -> Checked<bool> {
+        for group in GROUPS {
+            let all = self.group_offsets(group)?;
+            let of = |side: usize| all[side].get(key).map_or(0, |it| it.offset.get());
+            if of(1) <= offset && of(1) < of(0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns a group's offsets in the source, and then those in the target.
+    fn group_offsets(
+        &mut self,
+        group: &'static str,
+    ) -> Checked<Vec<BTreeMap<PartitionKey, Committed>>> {
+        let mut offsets = Vec::new();
+        for side in Side::BOTH {
+            let mut caller = self.caller(side);
+            offsets.push(self.finish("reading offsets", async {
+                loop {
+                    if let Some(offsets) = reader::offsets(&mut caller, group).await {
+                        return offsets;
+                    }
+                    runtime::sleep(Duration::from_millis(20)).await;
+                }
+            })?);
+        }
+        Ok(offsets)
+    }
+
+    /// Returns the mark of a mirror that may have missed tombstones or markers.
+    fn doubt(&self, name: &str) -> Option<Doubt> {
+        Doubt::of(&self.state.target.config(name, Doubt::KEY)?)
+    }
+
+    /// Returns whether a copy may be wrong: it says so itself, or compaction may hide a divergence.
+    fn is_excused(&self, name: &str) -> bool {
+        let is_marked = self.state.plan.forgets_tombstones && self.doubt(name).is_some();
+        is_marked || only_verify_can_tell(&self.state.ledger.borrow(), name)
     }
 
     /// Waits until both copiers and `status` give every topic a state that fits the clusters.
@@ -134,13 +207,22 @@ impl Run {
     }
 
     /// Counts a topic that is `unknown` for a missed marker as `mirroring`, because its copy goes
-    /// on. [`Self::check_caught_up`] checks that it may have missed one.
+    /// on. [`Self::check_caught_up`] checks that it may have missed one. The same holds for one
+    /// whose comparison waits for a transaction that never ends.
     fn copying_state(&self, name: &str, state: State) -> State {
-        if state == State::Unknown && self.has_unended_transaction(name) {
+        let cannot_compare = self.doubt(name) == Some(Doubt::Unverified) && self.is_open(name);
+        if state == State::Unknown && (self.has_unended_transaction(name) || cannot_compare) {
             State::Mirroring
         } else {
             state
         }
+    }
+
+    /// Returns whether a topic has an open transaction in the source.
+    fn is_open(&self, name: &str) -> bool {
+        let id = self.state.source.topic_id(name);
+        let mut leaders = self.leaders(Side::Source).into_iter();
+        leaders.any(|(log, it)| Some(log.0) == id && it.last_stable < it.end)
     }
 
     /// Returns whether a complete copy of one of a topic's partitions is less stable than it.
@@ -172,6 +254,10 @@ impl Run {
             Some(_) if ledger.lossy.contains(name) || ledger.overtaken.contains(&id) => {
                 matches!(state, State::Mirroring | State::Diverged)
             }
+            Some(mirror) if self.doubt(name) == Some(Doubt::Confirmed) => {
+                let may_miss = name == COMPACTED && self.state.plan.forgets_tombstones;
+                state == State::Diverged && may_miss && ledger.has_unshown((mirror.source, 0))
+            }
             Some(_) => state == State::Mirroring,
         }
     }
@@ -197,13 +283,12 @@ impl Run {
                 return fail(RECORDS, format!("{key:?} has no leader or no copy"));
             };
             let what = || format!("{key:?} has {source:?}, and its copy {copy:?}");
-            // A leader may have shown a log start that its successor does not have.
-            if source.end != copy.high_watermark
-                || !(source.start..=ledger.bounds(log).start).contains(&copy.start)
-            {
+            // A leader may have shown a log start that its successor does not have. The lower bound
+            // depends on the groups, and is checked by `start_behind`.
+            if source.end != copy.high_watermark || copy.start > ledger.bounds(log).start {
                 return fail(RECORDS, what());
             }
-            if copy.last_stable < source.last_stable && !only_verify_can_tell(&ledger, name) {
+            if copy.last_stable < source.last_stable && !self.is_excused(name) {
                 return fail(TRANSACTIONS, what());
             }
         }
@@ -246,7 +331,7 @@ impl Run {
             if is_diverged {
                 continue;
             }
-            let is_excused = only_verify_can_tell(&state.ledger.borrow(), name);
+            let is_excused = self.is_excused(name);
             let has_equal_bounds =
                 source.start >= copy.start && source.last_stable <= copy.last_stable;
             match (difference, report) {
@@ -271,18 +356,7 @@ impl Run {
     /// Describes an offset of the source, capped at `limit`, that the target has not reached.
     pub(super) fn group_behind(&mut self, limit: i64) -> Checked<Option<String>> {
         for group in GROUPS {
-            let mut offsets = Vec::new();
-            for side in Side::BOTH {
-                let mut caller = self.caller(side);
-                offsets.push(self.finish("reading offsets", async {
-                    loop {
-                        if let Some(offsets) = reader::offsets(&mut caller, group).await {
-                            return offsets;
-                        }
-                        runtime::sleep(Duration::from_millis(20)).await;
-                    }
-                })?);
-            }
+            let offsets = self.group_offsets(group)?;
             let leaders = self.leaders(Side::Source);
             for (key, committed) in offsets[0].iter().filter(|it| it.0.0 != TAKEN) {
                 let end = (self.state.source.log(key)).and_then(|it| leaders.get(&it));
@@ -315,7 +389,7 @@ fn with_remembered(
 
 /// Returns whether compaction may hide from the copiers that a topic's copy is wrong.
 pub(super) fn only_verify_can_tell(ledger: &Ledger, name: &str) -> bool {
-    ledger.forgetful.contains(name) || (name == COMPACTED && ledger.lossy.contains(name))
+    name == COMPACTED && ledger.lossy.contains(name)
 }
 
 #[derive(Debug, PartialEq, Eq)]

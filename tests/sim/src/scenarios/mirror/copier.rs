@@ -15,7 +15,7 @@ use runtime::{Either, LocalQueue, Queue, TaskGroup};
 use wire::Message as _;
 use wire::api::ApiKey;
 use wire::header::RequestHeader;
-use wire::messages::{fetch, mirror_append, offset_commit};
+use wire::messages::{alter_share_group_offsets, fetch, mirror_append, offset_commit};
 
 use super::ledger::{Observation, PROMOTION, RECORDS};
 use super::logs;
@@ -26,9 +26,10 @@ use crate::harness::link::{Link, pause};
 use crate::rng::Rng;
 
 /// The requests with which a copier changes the target.
-pub(super) const CHANGES: [ApiKey; 5] = [
+pub(super) const CHANGES: [ApiKey; 6] = [
     ApiKey::MirrorAppend,
     ApiKey::OffsetCommit,
+    ApiKey::AlterShareGroupOffsets,
     ApiKey::CreateTopics,
     ApiKey::CreatePartitions,
     ApiKey::IncrementalAlterConfigs,
@@ -226,6 +227,15 @@ impl Refusals {
                     if self.moved.contains(&log) {
                         return fail(RECORDS, format!("{log:?} accepted an append at an old end"));
                     }
+                }
+            }
+        }
+        if let Ok(response) = response.decode::<alter_share_group_offsets::Request>() {
+            for topic in response.responses {
+                if topic.partitions.iter().any(|it| it.error_code == 0)
+                    && let Some((name, _)) = self.sealed.iter().find(|it| it.1 == topic.topic_id)
+                {
+                    return fail(PROMOTION, format!("{name} accepted a copier's reset"));
                 }
             }
         }

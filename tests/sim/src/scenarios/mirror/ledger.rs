@@ -87,7 +87,7 @@ pub(super) struct Ledger {
     pub(super) reached: BTreeMap<Log, Bounds>,
     /// The topics of which the source may have lost committed records.
     pub(super) lossy: BTreeSet<String>,
-    /// The topics of which a copier may have missed markers that compaction has removed.
+    /// The topics whose mirror has been marked in a run in which a copier can miss markers.
     pub(super) forgetful: BTreeSet<String>,
     /// The topics whose mirror an operator has deleted.
     pub(super) restarted: BTreeSet<String>,
@@ -123,6 +123,12 @@ impl Ledger {
                 versions.push((it.entry, it.leader_epoch));
             }
         }
+    }
+
+    /// Returns whether the source has committed an offset that it has never shown to a copier.
+    pub(super) fn has_unshown(&self, log: Log) -> bool {
+        let mut offsets = 0..self.bounds(log).high_watermark;
+        offsets.any(|it| !self.shown.contains_key(&(log, it)))
     }
 
     /// Returns the leader epochs in which the source has had this entry at this offset.

@@ -29,14 +29,16 @@
 //!   request that changes it.
 //! - `read_committed` returns no aborted record, and reaches the end after healing.
 //! - No copied offset of a group is ahead of its input or its output, and all of them arrive in the
-//!   end.
+//!   end. The same holds for a share group's start offsets. A mirror keeps the records that a group
+//!   has passed only in the source, and deletes them once the group's offset has arrived.
 //! - After a promotion, copiers change nothing and every acknowledged record is stored. Without
 //!   `--force`, nothing is lost.
 //!
-//! A copier cannot notice a marker, a tombstone or a divergence that compaction has removed. In
-//! runs where that can happen, a compacted topic may differ from its source, but the comparison of
-//! `verify` must then report it. It must report nothing else. If both copiers saw such a divergence
-//! in time, the topic stays stopped although `status` no longer finds it.
+//! A mirror that has missed a marker or a tombstone must carry the mark for that. A copier cannot
+//! notice a divergence that compaction has removed. In runs where the source loses records, a
+//! compacted topic may therefore differ from its source, but the comparison of `verify` must then
+//! report it. It must report nothing else. If both copiers saw such a divergence in time, the topic
+//! stays stopped although `status` no longer finds it.
 
 mod audit;
 mod caller;
@@ -48,6 +50,7 @@ mod logs;
 mod operator;
 mod plan;
 mod promotion;
+mod queue;
 mod reader;
 mod replicas;
 mod run;

@@ -17,6 +17,7 @@ use super::copier::{self, CHANGES};
 use super::ledger::{PROMOTION, TRANSACTIONS};
 use super::logs::Content;
 use super::plan::{COMPACTED, PLAIN, TAKEN};
+use super::queue::QUEUE;
 use super::run::Run;
 use super::writer::{Kind, Writer};
 use crate::checkers::{Checked, fail};
@@ -55,9 +56,13 @@ impl Run {
         }
         let is_stable = self.is_stable(Side::Source);
         let ends = self.source_ends();
+        self.finish_queue()?;
         let command = self.start_promote(10_000, true);
         match self.await_command(&command)? {
-            Ok(_) => self.check_nothing_lost(&ends, true).map(|()| true),
+            Ok(_) => {
+                self.check_nothing_lost(&ends, true)?;
+                self.check_queue_moved().map(|()| true)
+            }
             Err(PromotionError::Refused(_)) if !is_stable => Ok(false),
             Err(error) => fail(PROMOTION, format!("the copy is complete, but: {error:?}")),
         }
@@ -343,6 +348,7 @@ impl Run {
         }
         Side::BOTH.into_iter().try_for_each(|it| self.close(it))?;
         let state = Rc::clone(&self.state);
+        self.check_no_job_skipped(QUEUE)?;
         for (id, shape) in &self.shapes {
             let image = state.target.image.borrow();
             let topic = image.topic(*id).expect("no promoted topic is deleted");

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::image::Configs;
-use mirror::{Monitor, Side};
+use mirror::{Doubt, Monitor, Side};
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use types::TopicId;
 use types::mirror::{SOURCE_KEY, Source};
@@ -15,7 +15,7 @@ use super::caller::{Caller, Sided};
 use super::copier;
 use super::ledger::{Bounds, Ledger, Mirror};
 use super::logs::Log;
-use super::plan::{COMPACTED, Plan};
+use super::plan::Plan;
 use super::replicas::{publish, replicas};
 use super::state::{Site, State};
 use crate::checkers::Checked;
@@ -113,16 +113,12 @@ impl Run {
         let mut target = Cluster::new(&source.simulation, plan.target_nodes, &rng, context);
         configure(&target, settings, &mut rng);
         (source.node_name, target.node_name) = ("source node", "target node");
-        let mut ledger = Ledger::default();
-        if plan.forgets_tombstones {
-            ledger.forgetful.insert(COMPACTED.to_owned());
-        }
         let state = State {
             context: Rc::clone(&source.context),
             plan,
             source: Site::new(source.addresses()),
             target: Site::new(target.addresses()),
-            ledger: ledger.into(),
+            ledger: Ledger::default().into(),
             observations: Vec::new().into(),
             stuck: Cell::new(None),
             is_quiet: Cell::new(false),
@@ -191,6 +187,10 @@ impl Run {
 
     fn note_mirrors(&self, ledger: &mut Ledger) {
         for topic in self.state.target.image.borrow().topics() {
+            let mark = topic.configs.get(Doubt::KEY).and_then(|it| Doubt::of(it));
+            if mark.is_some() && self.state.plan.forgets_tombstones {
+                ledger.forgetful.insert(topic.name.to_string());
+            }
             let source = topic.configs.get(SOURCE_KEY);
             let source = source.and_then(|it| it.parse::<Source>().ok());
             match (source, ledger.mirrors.get_mut(&topic.id)) {

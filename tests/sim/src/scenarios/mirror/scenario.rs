@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use mirror::Side;
 use runtime::{Queue, TaskGroup};
+use wire::api::ApiKey;
 
+use super::ledger::OFFSETS;
 use super::plan::{COMPACTED, Ending, GROUPS, PLAIN, RECREATED, TAKEN, TRIMMED};
+use super::queue::QUEUE;
 use super::run::{COPIERS, Run};
 use super::writer::{Kind, Writer};
 use super::{copier, operator, reader};
-use crate::checkers::Checked;
+use crate::checkers::{Checked, fail};
 use crate::harness::driver::Driver;
 use crate::outcome::{Outcome, Verbosity};
 
@@ -49,6 +52,10 @@ impl Run {
         let plan = self.state.plan.clone();
         self.trace(&format!("{plan:?}"));
         self.begin()?;
+        // The jobs that follow would prevent a planned promotion.
+        if plan.ending == Ending::Force {
+            self.finish_queue()?;
+        }
         let count = self.rng.between(1, 4);
         let (loss_at, outage_at) = (self.rng.between(1, count), self.rng.between(1, count));
         for step in 1..=count {
@@ -65,7 +72,11 @@ impl Run {
         self.wait(0, 1_500)?;
         match plan.ending {
             Ending::Standby => {
+                self.finish_queue()?;
                 self.settle()?;
+                self.await_start(QUEUE, &(PLAIN.to_owned(), 0))?;
+                self.trim_before_offsets()?;
+                self.outlast_tombstones()?;
                 self.commit_unreplicated()?;
                 self.delete_marker()?;
                 return self.commit_after_conflict();
@@ -167,6 +178,66 @@ impl Run {
             let time = Duration::from_millis(500) + 2 * run.state.plan.interval;
             run.until(time, |_| false).map(drop)
         })?;
+        self.settle()
+    }
+
+    /// Lets the source delete copied records that a group has passed there, while no commit reaches
+    /// the target. The copy must be settled.
+    fn trim_before_offsets(&mut self) -> Checked {
+        // Retention could delete the records before the group passes them.
+        if self.state.plan.has_retention || !self.is_stable(Side::Target) {
+            return Ok(());
+        }
+        let key = (TRIMMED.to_owned(), 0);
+        let bounds = |run: &Self, side| {
+            let log = run.state.site(side).log(&key);
+            log.map_or_default(|it| run.state.ledger.borrow().bounds(it))
+        };
+        let mut writer = Writer::new(self.caller(Side::Source), Kind::Plain, None);
+        self.finish("a write before a trim", writer.write(&key, None))?;
+        self.expect("a record is not copied", |run| {
+            let log = run.state.source.log(&key);
+            let source = log.and_then(|it| run.leaders(Side::Source).remove(&it));
+            source.is_some_and(|it| it.end <= bounds(run, Side::Target).high_watermark)
+        })?;
+        let before = bounds(self, Side::Source).start;
+        self.state.stuck.set(Some(ApiKey::OffsetCommit));
+        self.finish("a commit", writer.commit_offset_in(GROUPS[1], key.clone()))?;
+        let [mut source, mut target] = Side::BOTH.map(|it| self.caller(it));
+        let passed = self.finish("reading offsets", reader::offsets(&mut source, GROUPS[1]))?;
+        self.finish("a trim", operator::delete_records(&mut source))?;
+        let time = Duration::from_secs(3) + 3 * self.state.plan.interval;
+        self.until(time, |_| false)?;
+        let start = bounds(self, Side::Target).start;
+        let copied = self.finish("reading offsets", reader::offsets(&mut target, GROUPS[1]))?;
+        self.state.stuck.set(None);
+        if let Some((passed, copied)) = passed.zip(copied) {
+            let [passed, copied] =
+                [passed, copied].map(|it| it.get(&key).map_or(0, |it| it.offset.get()));
+            if copied < passed && start > copied.max(before) {
+                return fail(
+                    OFFSETS,
+                    format!("{key:?} starts at {start}, and a group is at {copied}"),
+                );
+            }
+        }
+        self.settle()
+    }
+
+    /// Lets the source write tombstones and remove them again while no copier runs.
+    fn outlast_tombstones(&mut self) -> Checked {
+        if !self.state.plan.forgets_tombstones {
+            return Ok(());
+        }
+        for index in COPIERS {
+            self.kill_copier(index);
+        }
+        let key = (COMPACTED.to_owned(), 0);
+        let mut writer = Writer::new(self.caller(Side::Source), Kind::Plain, None);
+        for _ in 0..6 {
+            self.finish("a write to a compacted topic", writer.write(&key, None))?;
+            self.until(Duration::from_millis(500), |_| false)?;
+        }
         self.settle()
     }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::{self, ConfigChange, ConfigResource};
-use config::dead_letters::{COPY_RECORD, TOPIC_NAME};
+use config::dead_letters::{COPY_RECORD, OWNER, TOPIC_NAME};
 use types::{ErrorCode, TopicId};
 use wire::messages::{
     alter_share_group_offsets as alter, delete_groups, delete_share_group_offsets as delete,
@@ -101,6 +101,8 @@ impl Admin {
                 letters.map_or("", |it| it.topic),
                 letters.is_some(),
             ),
+            // As in a copy of another cluster's configs, the topic need not exist yet.
+            (OWNER, "", letters.is_some()),
             (
                 COPY_RECORD,
                 "true",
@@ -259,7 +261,9 @@ impl Admin {
         (self.caller).trace(format_args!("group {number} begins {change:?}"));
         for partition in self.changed_by(change) {
             self.group.with_jobs(partition, Jobs::end_era);
+            (self.group.promised.borrow_mut()).retain(|it| it.0 != partition);
         }
+        self.group.changed_at.set(None);
         // Otherwise the group becomes empty when the member expires.
         if self.caller.rng.percent(80) {
             Box::pin(self.heartbeat(EPOCH_LEAVE)).await;
@@ -273,6 +277,7 @@ impl Admin {
         }
         (self.caller).trace(format_args!("group {number} has had {change:?}"));
         self.begin_eras(change);
+        self.group.changed_at.set(Some(runtime::now()));
         Some(())
     }
 
@@ -322,6 +327,7 @@ impl Admin {
                         partition_index,
                         start_offset,
                     }],
+                    ..Default::default()
                 }];
                 let request = alter::Request { group_id, topics };
                 let response = caller.call_once(target, &request, i16::MAX).await.ok()?;

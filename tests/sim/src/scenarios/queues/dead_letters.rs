@@ -60,10 +60,15 @@ impl DeadLetters {
                 Box::pin(self.repair(&mut caller)).await;
             }
         }
+        // A topic whose dead letters wait cannot be deleted, so its operator would never finish.
+        while !Box::pin(self.repair(&mut caller)).await {
+            pause(&mut caller.rng, 50, 200).await;
+        }
     }
 
-    /// Makes one attempt to give the group a topic that takes its dead letters.
-    pub(super) async fn repair(self, caller: &mut Caller) {
+    /// Makes one attempt to give the group a topic that takes its dead letters, and returns
+    /// whether it has succeeded.
+    pub(super) async fn repair(self, caller: &mut Caller) -> bool {
         let config = |(name, value): (&str, &str)| create_topics::Config {
             name: name.to_owned(),
             value: Some(value.to_owned()),
@@ -82,18 +87,18 @@ impl DeadLetters {
             validate_only: false,
         };
         caller.call_any(&create).await;
-        self.alter(caller, &HEALTHY).await;
+        self.alter(caller, &HEALTHY).await
     }
 
-    async fn alter(self, caller: &mut Caller, configs: &[(&str, &str)]) {
+    async fn alter(self, caller: &mut Caller, configs: &[(&str, &str)]) -> bool {
         let change = |&(name, value): &(&str, &str)| ConfigChange {
             name: name.to_owned(),
             value: Some(value.to_owned()),
         };
         let changes: Vec<_> = configs.iter().map(change).collect();
         let resource = ConfigResource::Topic(self.topic.to_owned());
-        caller
-            .call_any(&admin::alter_configs(&resource, &changes))
-            .await;
+        let request = admin::alter_configs(&resource, &changes);
+        let response = caller.call_any(&request).await;
+        response.is_some_and(|it| it.responses.iter().all(|it| it.error_code == 0))
     }
 }

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use types::TopicId;
+use types::{Monotonic, TopicId};
 
 use super::dead_letters::DeadLetters;
 use super::feeder::Fed;
@@ -53,6 +53,10 @@ pub(super) struct Group {
     pub(super) jobs: BTreeMap<Partition, RefCell<Jobs>>,
     /// The offsets for which a Reject was sent, in any era.
     pub(super) rejected: RefCell<BTreeSet<(Partition, i64)>>,
+    /// The offsets whose Reject has succeeded since the last reset or deletion.
+    pub(super) promised: RefCell<BTreeSet<(Partition, i64)>>,
+    /// The end of that change, or `None` during one.
+    pub(super) changed_at: Cell<Option<Monotonic>>,
     member_count: Cell<u32>,
 }
 
@@ -89,6 +93,8 @@ impl Group {
             fed: Rc::clone(fed),
             topic_ids: RefCell::default(),
             rejected: RefCell::default(),
+            promised: RefCell::default(),
+            changed_at: Cell::new(Some(Monotonic::ZERO)),
             member_count: Cell::new(0),
         }
     }
@@ -113,6 +119,18 @@ impl Group {
         work: impl FnOnce(&mut Jobs) -> T,
     ) -> Option<T> {
         Some(work(&mut self.jobs.get(&partition)?.borrow_mut()))
+    }
+
+    /// Notes a successful Reject in a session that began at `opened`. It promises a dead letter,
+    /// unless the partition can lose the record or its deletion has begun.
+    pub(super) fn promise(&self, place: (Partition, i64), topic: TopicId, opened: Monotonic) {
+        if self.choices.dead_letters.is_some()
+            && self.changed_at.get().is_some_and(|it| it <= opened)
+            && !matches!(place.0.0, SOLE_JOBS | LOSSY_JOBS)
+            && !self.shared.doomed.borrow().contains(&topic)
+        {
+            self.promised.borrow_mut().insert(place);
+        }
     }
 
     pub(super) fn moment(&self) -> Moment {

@@ -29,7 +29,8 @@
 //!   without a response may have been an attempt, so half of the groups have a delivery limit that
 //!   these cannot reach.
 //! - If the group has a dead-letter topic, which is missing, disabled or too small at times, each
-//!   record was accepted or is in that topic. Each dead letter has its true source and cause.
+//!   record was accepted or is in that topic. Each dead letter has its true source and cause. A
+//!   Reject that succeeds has one, even if the record or its topic is deleted afterwards.
 //! - While no fault or move is active, a record has one holder, whose acknowledgement succeeds, and
 //!   no fetch waits for more than 300 ms beside a record that is available to it.
 //!

@@ -212,6 +212,10 @@ impl Session {
             let until = self.sent.after(LOCK_DURATION_MIN);
             (self.held).insert((partition, offset), Held { until, ..held });
         }
+        if kind == REJECT {
+            let topic = self.topic_ids[partition.0];
+            self.group.promise((partition, offset), topic, self.opened);
+        }
         if let Some(number) = held.number {
             let (delivery, request) = (((offset, number), held.count), self.request(partition));
             self.group.with_jobs(partition, |it| {

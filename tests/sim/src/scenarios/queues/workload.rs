@@ -135,6 +135,14 @@ impl Queues {
                 Ok(copies) => copies,
                 Err(what) => return group.violation(&caller, &what),
             };
+            let is_copied = |&&(partition, offset): &&(Partition, i64)| {
+                let all = (partition, offset, None)..=(partition, offset, Some(usize::MAX));
+                copies.range(all).next().is_some()
+            };
+            if let Some(place) = group.promised.borrow().iter().find(|it| !is_copied(it)) {
+                let what = format!("the Reject of {place:?} has succeeded without a dead letter");
+                group.violation(&caller, &what);
+            }
             for (&partition, jobs) in &group.jobs {
                 let log = Box::pin(read_all(&mut caller, partition)).await;
                 let due = log.map(|it| due_jobs(group, partition, it));

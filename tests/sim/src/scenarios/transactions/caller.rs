@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) has_topics: Cell<bool>,
     /// Whether the operator must leave all replicas where they are.
     pub(crate) holds_replicas: Cell<bool>,
+    /// The topics whose deletion the operator has begun.
+    pub(crate) doomed: RefCell<Vec<types::TopicId>>,
 }
 
 impl Shared {

@@ -52,6 +52,9 @@ impl Operator {
             topic_names: Vec::new(),
             timeout_ms: 1_000,
         };
+        if topic == RECREATED {
+            self.caller.state.doomed.borrow_mut().push(self.recreated);
+        }
         loop {
             if topic == RECREATED && !self.recreated.is_zero() {
                 self.caller.call_any(&delete).await;

@@ -48,6 +48,7 @@ impl Workload {
             latency: Cell::default(),
             has_topics: Cell::new(false),
             holds_replicas: Cell::new(false),
+            doomed: RefCell::default(),
         });
         Self { shared, rng }
     }

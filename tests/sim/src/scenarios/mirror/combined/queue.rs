@@ -12,6 +12,7 @@ use types::{ByteCount, ErrorCode, NodeId};
 use wire::messages::share_acknowledge::{ACCEPT, AcknowledgementBatch, RELEASE};
 use wire::messages::{fetch, share_fetch, share_group_heartbeat};
 
+use super::features::Feature;
 use super::run::{Combined, EVIDENCE, watched};
 use crate::checkers::{Checked, fail};
 use crate::harness::caller::Route;
@@ -122,7 +123,8 @@ impl Combined {
         self.heal(Side::Source)
     }
 
-    /// Checks the jobs from `first` on. Then deletes the group, which would prevent a promotion.
+    /// Checks the jobs from `first` on, and the group's start in the target. Then deletes the
+    /// group, whose unfinished jobs would prevent a promotion.
     pub(super) fn audit_queue(&mut self, queue: &Queue, first: i64) -> Checked {
         let Group { name, accepted, .. } = &*queue.group;
         let contents = self.read_replica(Side::Source, &watched(), None)?;
@@ -149,6 +151,9 @@ impl Combined {
                     format!("share group {name} got {content:?} for {found:?}"),
                 );
             }
+        }
+        if self.features.has(Feature::Mirroring) {
+            self.await_start(name, &watched())?;
         }
         self.simulation().crash(&queue.worker, Crash::Process);
         let gone = [0, ErrorCode::GroupIdNotFound.code()];
