@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::io;
+use std::num::NonZeroU64;
 use std::path::Path;
 use std::time::Duration;
 
@@ -78,6 +79,12 @@ pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Returns the ID of the device that contains `path` (`st_dev`).
 pub async fn device_id(path: &Path) -> io::Result<u64> {
     dispatch!(device_id(path).await)
+}
+
+/// Returns the time at which a file was created, in nanoseconds, or `None` if its file system does
+/// not record that. Unlike the other times of a file, this one cannot be given to a copy.
+pub async fn birth_time(file: &Path) -> io::Result<Option<NonZeroU64>> {
+    dispatch!(birth_time(file).await)
 }
 
 /// Returns the size and free space of the file system that contains `path`.

@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 use std::fs::{self, TryLockError};
 use std::io::{self, Read, Write};
+use std::num::NonZeroU64;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -144,6 +145,12 @@ fn reclaimer_of(path: &Path) -> Arc<Reclaimer> {
 
 pub(crate) async fn device_id(path: &Path) -> io::Result<u64> {
     on_path(path, |path| fs::metadata(path).map(|it| it.dev())).await
+}
+
+pub(crate) async fn birth_time(file: &Path) -> io::Result<Option<NonZeroU64>> {
+    let created = on_path(file, |file| fs::metadata(file).map(|it| it.created().ok())).await?;
+    let since = created.and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
+    Ok(since.and_then(|it| NonZeroU64::new(it.as_nanos().try_into().ok()?)))
 }
 
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {

@@ -108,7 +108,7 @@ pub(crate) use context::{
 pub use cpu_meter::CpuMeter;
 pub(crate) use cpus::{affinity, allowed_cpus};
 pub(crate) use dir::{
-    DirLock, create_dir, create_dir_all, denied, denied_below, device_id, disk_space, exists,
+    DirLock, birth_time, create_dir, create_dir_all, denied, denied_below, device_id, disk_space, exists,
     find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations, pending_read_age,
     read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };

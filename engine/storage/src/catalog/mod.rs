@@ -8,6 +8,7 @@ mod data_dirs;
 mod directories;
 mod list;
 mod meta;
+mod origin;
 mod rebuild;
 mod sole_leaders;
 mod times;

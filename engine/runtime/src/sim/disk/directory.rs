@@ -1,6 +1,7 @@
 //! Directory operations, lock files and whole-file I/O on simulated hosts.
 
 use std::io;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::PoisonError;
@@ -156,6 +157,13 @@ pub(crate) fn offload_disk_operations() {}
 /// A node has one disk, so every path that exists has the same ID.
 pub(crate) async fn device_id(path: &Path) -> io::Result<u64> {
     disk_space(path).await.map(|_| 0)
+}
+
+pub(crate) async fn birth_time(file: &Path) -> io::Result<Option<NonZeroU64>> {
+    let disk = disk();
+    let names = disk.names.borrow();
+    let born = names.file(names.find(file)?)?.lock().born;
+    Ok(NonZeroU64::new(born))
 }
 
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {

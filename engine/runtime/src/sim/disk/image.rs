@@ -18,6 +18,8 @@ const ROOT: &str = "/";
 pub struct DiskImage {
     directories: BTreeSet<PathBuf>,
     files: BTreeMap<PathBuf, Vec<u8>>,
+    /// A file without an entry is born when the image is restored.
+    births: BTreeMap<PathBuf, u64>,
 }
 
 impl DiskImage {
@@ -31,6 +33,16 @@ impl DiskImage {
         for (path, bytes) in other.files.iter().filter(|(path, _)| is_below(path)) {
             self.files.insert(path.clone(), bytes.clone());
         }
+        self.births.retain(|path, _| !is_below(path));
+        let births = other.births.iter().filter(|(path, _)| is_below(path));
+        (self.births).extend(births.map(|(path, &born)| (path.clone(), born)));
+    }
+
+    /// Turns the snapshot of a volume into an archive, whose files are created anew by a restore.
+    #[must_use]
+    pub fn into_archive(mut self) -> Self {
+        self.births.clear();
+        self
     }
 }
 
@@ -39,8 +51,9 @@ impl Disk {
         let mut image = DiskImage::default();
         for (path, inode) in self.walk() {
             if let Some(inode) = inode {
-                let content = &inode.lock().content;
-                let bytes = content.read(0, ByteCount(content.size()).as_usize());
+                let state = inode.lock();
+                let bytes = (state.content).read(0, ByteCount(state.content.size()).as_usize());
+                image.births.insert(path.clone(), state.born);
                 image.files.insert(path, bytes);
             } else {
                 image.directories.insert(path);
@@ -67,6 +80,9 @@ impl Disk {
         }
         for (path, bytes) in &image.files {
             let inode = self.new_file();
+            if let Some(&born) = image.births.get(path) {
+                inode.lock().born = born;
+            }
             inode.reserve(0, ByteCount::of(bytes).0);
             write_durably(&inode, bytes.clone());
             let dentry = dentry(&names, path);

@@ -21,6 +21,7 @@ pub(crate) struct Space {
     used: u64,
     open_files: u64,
     open_files_max: u64,
+    created_files: u64,
 }
 
 impl Space {
@@ -30,6 +31,7 @@ impl Space {
             used: 0,
             open_files: 0,
             open_files_max: u64::MAX,
+            created_files: 0,
         }
     }
 
@@ -62,6 +64,8 @@ pub(crate) struct State {
     extents: Extents,
     /// Whether a directory entry refers to the file.
     pub(crate) linked: bool,
+    /// Stands in for the birth time: the number of files that the host had created with this one.
+    pub(crate) born: u64,
     handles: u64,
 }
 
@@ -80,11 +84,14 @@ pub(crate) struct Inode {
 
 impl Inode {
     pub(crate) fn new(space: &Arc<Mutex<Space>>) -> Self {
+        let mut host = space.lock().unwrap_or_else(PoisonError::into_inner);
+        host.created_files += 1;
         Self {
             state: Arc::new(Mutex::new(State {
                 content: Content::default(),
                 extents: Extents::default(),
                 linked: true,
+                born: host.created_files,
                 handles: 0,
             })),
             space: Arc::clone(space),
