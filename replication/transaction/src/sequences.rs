@@ -73,6 +73,11 @@ impl RefusedSequences {
             && !is_on(Mutant::RefusedBatchOvertaken)
     }
 
+    /// Returns whether a batch is the earliest one that was refused.
+    pub fn is_repeated(&self, (producer, sequence): (Producer, Sequence)) -> bool {
+        self.lowest(producer) == Some(sequence)
+    }
+
     /// Returns what applies to a transactional batch.
     pub fn check(
         &self,
@@ -95,7 +100,7 @@ impl RefusedSequences {
             Protocol::V2 if !may_be_forgotten => FirstBatch::OutOfOrder,
             // A version 2 transaction starts at sequence 0, unless the previous one ended with a
             // version 1 EndTxn. DeleteRecords can also remove its first batches.
-            Protocol::V2 if self.lowest(producer) == Some(sequence) => FirstBatch::Accepted,
+            Protocol::V2 if self.is_repeated((producer, sequence)) => FirstBatch::Accepted,
             Protocol::V2 => FirstBatch::MustBeRepeated,
         }
     }

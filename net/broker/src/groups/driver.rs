@@ -557,6 +557,7 @@ fn failure(error: &AppendRejection) -> AppendFailure {
         AppendRejection::NotEnoughReplicas
         | AppendRejection::Transaction(_)
         | AppendRejection::NotEnoughReplicasAfterAppend
+        | AppendRejection::MustBeRepeated
         | AppendRejection::TimedOut
         | AppendRejection::Invalid(_)
         | AppendRejection::Recompress(_)

@@ -323,7 +323,7 @@ impl<'a> Applier<'a> {
             && existing.log().id().incarnation == incarnation
         {
             existing.set_config(&config);
-            (self.services).assign_role(self.shard.node(), &existing, state);
+            (self.services).assign_role(self.shard, &existing, state);
             return false;
         }
         self.drop_partition(stores, id);
@@ -345,7 +345,7 @@ impl<'a> Applier<'a> {
             config,
             self.shard.blocking_work.clone(),
         ));
-        (self.services).assign_role(self.shard.node(), &created, state);
+        (self.services).assign_role(self.shard, &created, state);
         let is_offline = !created.is_online();
         self.shard.table.insert(created);
         is_offline

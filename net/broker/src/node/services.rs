@@ -8,7 +8,6 @@ use std::time::Duration;
 use controller::image;
 use runtime::Queue;
 use server::{Acceptor, Clients, Unauthenticated};
-use types::NodeId;
 
 use crate::api::Usage;
 use crate::controller::{ControllerClient, LocalController};
@@ -120,10 +119,14 @@ impl Services {
     /// changes its role asynchronously.
     pub(super) fn assign_role(
         &self,
-        node: NodeId,
+        shard: &Shard,
         partition: &Rc<Partition>,
         state: &image::Partition,
     ) {
+        let node = shard.node();
+        if !shard.config.quorum_voters.is_empty() {
+            partition.note_leader(state, node);
+        }
         self.tiering.follow(partition, state);
         if state.replicas.len() > 1 || self.replicas.is_busy(partition) {
             self.replicas.follow(partition);
@@ -141,7 +144,7 @@ impl Services {
         if current.is_some_and(|it| Rc::ptr_eq(&it, partition))
             && let Some(state) = image.partition(partition.id())
         {
-            self.assign_role(shard.node(), partition, state);
+            self.assign_role(shard, partition, state);
         }
     }
 

@@ -34,6 +34,10 @@ use crate::remote::RemoteError;
 /// The time that a copier has to find the new leader of a mirror.
 const COPIER_GRACE: Duration = Duration::from_secs(30);
 
+/// The time for which a client may still wait for the previous leader's response. It is twice the
+/// default of `request.timeout.ms`.
+const NEW_LEADER_TIME: Duration = Duration::from_mins(1);
+
 /// A partition that this shard owns.
 pub struct Partition {
     pub(super) log: Rc<Log>,
@@ -43,6 +47,10 @@ pub struct Partition {
     /// The last epoch in which this node was the leader, and the high watermark when that epoch
     /// ended.
     last_led: Cell<Option<(LeaderEpoch, Offset)>>,
+    /// When this replica took over from another leader, unless that is long ago.
+    elected_at: Cell<Option<Monotonic>>,
+    /// The latest leader in the metadata.
+    named_leader: Cell<Option<NodeId>>,
     /// Whether this is the only replica.
     is_sole_replica: Cell<bool>,
     /// Whether this replica refuses clients because another node may have taken over unnoticed. Its
@@ -142,6 +150,8 @@ pub enum AppendRejection {
     /// Like `TimedOut`, but the high watermark cannot advance because the ISR is too small.
     #[error("the batch was not committed in time: too few replicas are in sync")]
     NotEnoughReplicasAfterAppend,
+    #[error("the producer's previous batch may be in flight to the previous leader: retry")]
+    MustBeRepeated,
     /// The batch failed validation.
     #[error(transparent)]
     Invalid(#[from] Invalid),
@@ -195,6 +205,8 @@ impl Partition {
             last_oversized: LastOversized::default(),
             role: Watch::new(Role::Follower),
             last_led: Cell::new(None),
+            elected_at: Cell::new(None),
+            named_leader: Cell::new(None),
             is_sole_replica: Cell::new(true),
             is_cut_off: Cell::new(false),
             is_stranded: Cell::new(false),
@@ -241,6 +253,27 @@ impl Partition {
     /// Waits until this replica does not lead in the given epoch.
     pub(crate) async fn epoch_ended(&self, epoch: LeaderEpoch) {
         self.role.wait_until(|&it| it != Role::Leader(epoch)).await;
+    }
+
+    /// In a cluster, call this with each state of the partition, before its role changes.
+    pub(crate) fn note_leader(&self, partition: &image::Partition, node: NodeId) {
+        let before = self.named_leader.get();
+        self.named_leader.set(partition.leader.or(before));
+        // A node that has just started does not know who led before.
+        let may_replace = partition.partition_epoch.0 > 0;
+        if partition.leader == Some(node) && before.map_or(may_replace, |it| it != node) {
+            self.elected_at.set(Some(runtime::now()));
+        }
+    }
+
+    /// Returns whether batches may still be in flight to the leader that this replica has replaced.
+    pub(crate) fn has_new_leader(&self) -> bool {
+        let Some(elected_at) = self.elected_at.get() else {
+            return false;
+        };
+        let is_new = runtime::now().since(elected_at) < NEW_LEADER_TIME;
+        self.elected_at.set(is_new.then_some(elected_at));
+        is_new
     }
 
     /// Takes the role that the metadata assigns to `node`.

@@ -370,6 +370,12 @@ pub(super) async fn append_each(shard: &Shard, parts: &[AppendPart]) -> Results 
     for part in parts {
         let partition = shard.partition(part.partition);
         let result = match &partition {
+            Some(partition) if partition.has_new_leader() => {
+                let first = order::first_sequence(shard, part);
+                let append = async |first| partition.append(&part.records, now, first).await;
+                let append = Box::pin(order::append_after_election(shard, part, first, append));
+                append_in_time(shard, partition, part.deadline, append).await
+            }
             Some(partition) => {
                 let first_sequence = order::first_sequence(shard, part);
                 let append = pin!(partition.append(&part.records, now, first_sequence));

@@ -2,7 +2,7 @@
 //! has forgotten the producer. See [`transaction::RefusedSequences`].
 
 use record::BatchHeader;
-use storage::FirstSequence;
+use storage::{AppendError, FirstSequence};
 use transaction::{FirstBatch, Producer, ProducerView, Protocol};
 use types::{ErrorCode, Sequence};
 
@@ -24,6 +24,39 @@ pub(super) fn first_sequence(shard: &Shard, part: &AppendPart) -> FirstSequence 
         return FirstSequence::Zero;
     }
     part.first_sequence
+}
+
+/// Appends a batch to a partition that has just changed its leader.
+///
+/// The producer's previous batch may still be in flight to the old leader. If the log does not know
+/// the producer, a sequence above 0 is therefore refused once with a retriable error. A client repeats
+/// the batch only after all earlier ones have succeeded.
+pub(super) async fn append_after_election(
+    shard: &Shard,
+    part: &AppendPart,
+    first: FirstSequence,
+    append: impl AsyncFn(FirstSequence) -> AppendResult,
+) -> AppendResult {
+    let is_new = |&batch: &_| {
+        let refusals = &shard.refusals;
+        !refusals.with(part.partition, part.leader_epoch, |it| it.is_repeated(batch))
+    };
+    let batch = batch_of(part).map(|it| it.0).filter(is_new);
+    let is_doubtful =
+        first == FirstSequence::Any && !mutants::is_on(Mutant::NewLeaderAcceptsAnySequence);
+    let Some((producer, _)) = batch.filter(|_| is_doubtful) else {
+        return append(first).await;
+    };
+    // Only an append loads the log's producers.
+    match append(FirstSequence::Zero).await {
+        Err(AppendRejection::Storage(AppendError::OutOfOrderSequence { .. })) => {
+            match view_of(shard, part, producer).last_batch {
+                None => Err(AppendRejection::MustBeRepeated),
+                Some(_) => append(first).await,
+            }
+        }
+        result => result,
+    }
 }
 
 /// Returns what applies to a transactional batch if the log lacks its producer's sequences.

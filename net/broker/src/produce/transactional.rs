@@ -115,8 +115,15 @@ async fn append_in_order(
             return Err(AppendRejection::Transaction(TransactionError::NotAvailable));
         }
     };
-    let appended = partition.append_transactional(&part.records, now, first, (batch.0, protocol));
-    appended.await
+    let by = (batch.0, protocol);
+    let append = async |first| {
+        let appended = partition.append_transactional(&part.records, now, first, by);
+        appended.await
+    };
+    if partition.has_new_leader() {
+        return Box::pin(order::append_after_election(shard, part, first, append)).await;
+    }
+    append(first).await
 }
 
 /// Obtains the missing confirmations, and returns the refusals by the index of their batch.

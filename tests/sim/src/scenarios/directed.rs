@@ -35,6 +35,7 @@ mod dead_letters;
 mod deadlines;
 mod empty_starts;
 mod error_codes;
+mod first_batches;
 mod quotas;
 mod rebuilds;
 mod streams;
@@ -486,6 +487,9 @@ fn a_forwarded_batch_of_an_unknown_producer_must_be_its_first() -> Checked {
     // A client may learn of the new leader before it reads that response.
     let overtaking = code(run.call(2, &batch(8, 7)));
     assert_eq!(overtaking, ErrorCode::OutOfOrderSequenceNumber.code());
+    // A still earlier batch could be in flight.
+    let doubtful = code(run.call(2, &batch(8, 5)));
+    assert_eq!(doubtful, ErrorCode::NotEnoughReplicas.code());
     for sequence in [5, 6, 7] {
         assert_eq!(code(run.call(2, &batch(8, sequence))), 0);
     }

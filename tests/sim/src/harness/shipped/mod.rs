@@ -9,7 +9,7 @@
 //! The state machines are the real ones. The code around them follows `client::blocking`, which
 //! needs threads: it sends before it looks at its events, and it is deaf while it dials, refreshes
 //! the metadata or serves its application. A session is as short as a run of `riverrun produce`,
-//! because the first batches of a producer are the ones that a broker cannot keep in order.
+//! because the first batches of a producer are the hardest for a broker to keep in order.
 //!
 //! The clients have a topic of their own, and meet all faults of the run. [`mishaps`] adds those
 //! that they must survive on other brokers, or that would be too rare.

@@ -250,12 +250,19 @@ async fn pipeline(link: &mut Link, context: &ClientContext) -> Result<i16, LinkE
     if is_shared {
         link.receive::<produce::Request>(context).await?;
     }
-    link.send(context, &produce_with(&[TOPIC], builder_of(id, 1)))
-        .await?;
+    // A client that has learned of a new leader does not wait for the old one's response.
+    let mut redirected = match usize::try_from(id.0 / 4 % 6).map(|it| context.brokers.get(it)) {
+        Ok(Some(&to)) => Some(Link::dial_at(context, to, NAMES_VERSION_MAX).await?),
+        _ => None,
+    };
+    let later = produce_with(&[TOPIC], builder_of(id, 1));
+    let next = redirected.as_mut().unwrap_or(&mut *link);
+    next.send(context, &later).await?;
     let code =
         |response: produce::Response| response.responses[0].partition_responses[0].error_code;
     let first = code(link.receive::<produce::Request>(context).await?);
-    let second = code(link.receive::<produce::Request>(context).await?);
+    let next = redirected.as_mut().unwrap_or(&mut *link);
+    let second = code(next.receive::<produce::Request>(context).await?);
     let retry = produce_with(&[TOPIC], builder_of(id, 0));
     if first != 0 && second == 0 {
         // Only the leader reports a gap in the sequence numbers.
