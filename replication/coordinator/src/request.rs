@@ -258,6 +258,8 @@ pub struct NewOffset {
     pub offset: i64,
     /// The leader epoch of the last consumed record, if the client sent it.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// The partition's current leader epoch.
+    pub committed_in: Option<LeaderEpoch>,
     /// An arbitrary string supplied by the client.
     pub metadata: Text,
 }

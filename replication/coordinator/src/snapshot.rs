@@ -219,6 +219,7 @@ impl TryFrom<OffsetV1> for CommittedOffset {
         let committed = Self {
             offset: stored.offset,
             leader_epoch: LeaderEpoch::new(stored.leader_epoch),
+            committed_in: None,
             metadata: parsed(&stored.metadata)?,
             committed_at: TimestampMs(stored.committed_at_ms),
             expire_at: stored.expire_at_ms.and_then(known),

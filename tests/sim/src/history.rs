@@ -239,6 +239,8 @@ pub(crate) enum GroupEvent {
         requested_at: Mark,
         offsets: Vec<(i32, Option<FoundOffset>)>,
     },
+    /// The partition has had an unclean election or a restore, which lowers offsets beyond its end.
+    RecordsGivenUp { partition: i32 },
     /// A member joined a generation.
     Joined { requested_at: Mark, generation: i32 },
     /// A member received its assignment. `owner` is the instance ID of a static member, and

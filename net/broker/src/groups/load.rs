@@ -300,6 +300,7 @@ mod tests {
             topic: "t".parse().unwrap(),
             partition: PartitionIndex::new(index).unwrap(),
             value: Some(CommittedOffset {
+                committed_in: None,
                 offset: i64::from(index),
                 leader_epoch: None,
                 metadata: "n".repeat(4_000).parse().unwrap(),

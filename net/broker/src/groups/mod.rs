@@ -21,6 +21,7 @@ mod lag;
 mod lag_monitor;
 mod load;
 mod logger;
+mod lost_offsets;
 mod membership;
 mod metrics;
 mod offset_commit;

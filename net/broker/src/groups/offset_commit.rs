@@ -138,15 +138,14 @@ pub(super) fn validate_commit(
         });
         for partition in &topic.partitions {
             let offset = known.and_then(|known| {
-                let index = find_partition(&known, partition.partition_index)?
-                    .0
-                    .partition;
+                let (id, state) = find_partition(&known, partition.partition_index)?;
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
                 Ok(NewOffset {
                     topic: known.name.clone(),
                     topic_id: known.id,
-                    partition: index,
+                    partition: id.partition,
                     offset: partition.committed_offset,
+                    committed_in: Some(state.leader_epoch),
                     leader_epoch: LeaderEpoch::new(partition.committed_leader_epoch),
                     metadata: (metadata.parse()).map_err(|_| ErrorCode::OffsetMetadataTooLarge)?,
                 })

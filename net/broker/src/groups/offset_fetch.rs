@@ -21,6 +21,7 @@ use wire::messages::offset_fetch::{
 
 use super::coordinators::Coordinators;
 use super::error::{code, parse};
+use super::lost_offsets::lower_lost;
 use super::routing::{
     PendingResponse, allowed_group, coordinator_epoch, still_coordinates, submit,
 };
@@ -48,14 +49,18 @@ enum Submission {
 impl Submission {
     async fn response(
         self,
-        shard: &Shard,
+        shard: &Rc<Shard>,
         coordinators: &Coordinators,
     ) -> Result<GroupResponse, GroupError> {
         let pending = match self {
             Self::Submitted(pending) => pending,
             Self::Deferred(group, request) => submit(shard, coordinators, &group, *request).await,
         };
-        pending.response().await
+        let mut response = pending.response().await?;
+        if let GroupResponse::OffsetFetch(Ok(topics)) = &mut response {
+            lower_lost(shard, &coordinators.controller, topics).await?;
+        }
+        Ok(response)
     }
 }
 
@@ -418,6 +423,7 @@ mod tests {
         let committed = |topic_id| CommittedOffset {
             offset: 7,
             leader_epoch: None,
+            committed_in: None,
             metadata: coordinator::Text::default(),
             committed_at: TimestampMs(0),
             expire_at: None,

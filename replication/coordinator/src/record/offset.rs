@@ -13,15 +13,16 @@ pub type Offsets = BTreeMap<TopicName, BTreeMap<PartitionIndex, CommittedOffset>
 
 /// A group's committed offset for one partition.
 ///
-/// Invariant: if `expire_at` is set, there is no leader epoch and no topic ID. Only version 1 of
-/// the record stores an expiry time, and neither that version nor the requests that set one have
-/// these two fields.
+/// Invariant: if `expire_at` is set, there are no epochs and no topic ID. Only version 1 of the
+/// record stores an expiry time, and that version lacks these fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The next offset to read. The client's value is not validated.
     pub offset: i64,
     /// The leader epoch of the last consumed record, if the client sent it.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// The partition's leader epoch at the time of the commit. Releases up to 0.8.0 stored none.
+    pub committed_in: Option<LeaderEpoch>,
     /// An arbitrary string supplied by the client.
     pub metadata: Text,
     pub committed_at: TimestampMs,
@@ -33,6 +34,9 @@ pub struct CommittedOffset {
 
 /// The tag of the topic ID in version 4.
 const TOPIC_ID_TAG: u32 = 0;
+
+/// Kafka's tools and earlier releases skip tags that they do not know.
+const COMMITTED_IN_TAG: u32 = 10_000;
 
 /// The number of metadata bytes that add 1 to the weight of an offset.
 const METADATA_BYTES_PER_WEIGHT: usize = 256;
@@ -56,9 +60,17 @@ impl CommittedOffset {
         offset_weight(&self.metadata)
     }
 
+    /// Returns the leader epoch of the log to which the offset refers, if the partition may have
+    /// lost records since. `unclean_epoch` is the last epoch that began with such a loss.
+    pub fn epoch_before_loss(&self, unclean_epoch: Option<LeaderEpoch>) -> Option<LeaderEpoch> {
+        // The consumer may have seen a new leader before the coordinator did.
+        let epoch = self.committed_in.max(self.leader_epoch);
+        epoch.filter(|_| epoch < unclean_epoch)
+    }
+
     /// Encodes version 4, or version 1 if the offset has its own expiry time, as Kafka 4.3 does.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::with_capacity(48 + self.metadata.as_str().len());
+        let mut writer = Writer::with_capacity(56 + self.metadata.as_str().len());
         if let Some(expire_at) = self.expire_at {
             assert_eq!(self.check(), Ok(()));
             writer.int16(1);
@@ -74,13 +86,15 @@ impl CommittedOffset {
         writer.str(self.metadata.as_str(), FLEXIBLE);
         writer.int64(self.committed_at.0);
         let topic_id = (!self.topic_id.is_zero()).then_some(&self.topic_id.0[..]);
-        writer.tagged_fields(&[(TOPIC_ID_TAG, topic_id)]);
+        let epoch = self.committed_in.map(|it| it.get().to_be_bytes());
+        let epoch = epoch.as_ref().map(|it| &it[..]);
+        writer.tagged_fields(&[(TOPIC_ID_TAG, topic_id), (COMMITTED_IN_TAG, epoch)]);
         writer.finish()
     }
 
     /// Checks the invariant after decoding.
     pub(crate) fn check(&self) -> Result<(), Malformed> {
-        let bare = self.leader_epoch.is_none() && self.topic_id.is_zero();
+        let bare = self.leader_epoch.or(self.committed_in).is_none() && self.topic_id.is_zero();
         if self.expire_at.is_none() || bare {
             Ok(())
         } else {
@@ -101,6 +115,11 @@ impl CommittedOffset {
             1 => Some(TimestampMs(reader.int64()?)).filter(|&at| at != TimestampMs::NONE),
             _ => None,
         };
+        let committed_in = match version {
+            4.. => reader.clone().tagged_field(COMMITTED_IN_TAG)?,
+            _ => None,
+        };
+        let committed_in = committed_in.map(|it| Reader::new(it).int32()).transpose()?;
         let topic_id = match version {
             4.. => match reader.tagged_field(TOPIC_ID_TAG)? {
                 Some(field) => {
@@ -116,6 +135,7 @@ impl CommittedOffset {
         Ok(Self {
             offset,
             leader_epoch,
+            committed_in: committed_in.and_then(LeaderEpoch::new),
             metadata: metadata.parse().map_err(|_| Malformed::Field("metadata"))?,
             committed_at,
             expire_at,

@@ -202,7 +202,7 @@ impl OffsetWriter<'_> {
     fn committed(&self, new: &NewOffset, retention_ms: Option<i64>) -> CommittedOffset {
         // Clamp to 0, because -1 in the record means no expiry.
         let expire_at = retention_ms.map(|ms| TimestampMs(self.now.0.saturating_add(ms).max(0)));
-        // The record version with an expiry time lacks these two fields.
+        // The record version with an expiry time lacks these fields.
         let (leader_epoch, topic_id) = match expire_at {
             Some(_) => (None, TopicId::ZERO),
             None => (new.leader_epoch, new.topic_id),
@@ -210,6 +210,7 @@ impl OffsetWriter<'_> {
         CommittedOffset {
             offset: new.offset,
             leader_epoch,
+            committed_in: new.committed_in.filter(|_| expire_at.is_none()),
             metadata: new.metadata.clone(),
             committed_at: self.now,
             expire_at,

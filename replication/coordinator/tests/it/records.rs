@@ -42,6 +42,7 @@ fn bare_offset() -> CommittedOffset {
     CommittedOffset {
         offset: 0,
         leader_epoch: None,
+        committed_in: None,
         metadata: "".parse().unwrap(),
         committed_at: TimestampMs(1_700_000_000_123),
         expire_at: None,
@@ -65,6 +66,27 @@ fn expiring_offset() -> CommittedOffset {
         metadata: "m".parse().unwrap(),
         expire_at: Some(TimestampMs(1_700_000_100_123)),
         ..bare_offset()
+    }
+}
+
+#[test]
+fn only_an_offset_from_before_a_loss_is_compared_with_the_log() {
+    let epoch = LeaderEpoch::new;
+    for (committed_in, consumed_in, unclean, want) in [
+        (3, -1, 5, 3),
+        (3, 1, 5, 3),
+        (-1, 2, 5, 2),
+        (3, -1, -1, -1),
+        (5, 3, 5, -1),
+        (4, 5, 5, -1),
+        (-1, -1, 5, -1),
+    ] {
+        let committed = CommittedOffset {
+            committed_in: epoch(committed_in),
+            leader_epoch: epoch(consumed_in),
+            ..bare_offset()
+        };
+        assert_eq!(committed.epoch_before_loss(epoch(unclean)), epoch(want));
     }
 }
 
@@ -318,6 +340,7 @@ fn offsets() -> impl Strategy<Value = CommittedOffset> {
         |((offset, metadata, at), (expire_at, epoch, id))| CommittedOffset {
             offset,
             leader_epoch: LeaderEpoch::new(epoch),
+            committed_in: LeaderEpoch::new(epoch).filter(|_| offset % 2 == 0),
             metadata,
             committed_at: TimestampMs(at),
             expire_at,

@@ -479,6 +479,7 @@ pub(crate) fn commit(claim: Claim, name: &str, index: i32, offset: i64) -> Offse
         missing_group: MissingGroup::NotFound,
         retention_ms: None,
         offsets: vec![NewOffset {
+            committed_in: None,
             topic: topic(name),
             topic_id: TopicId::ZERO,
             partition: partition(index),

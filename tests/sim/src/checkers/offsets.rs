@@ -1,6 +1,6 @@
 //! Checks that a committed offset stays until a later commit replaces it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{CommitNumber, FoundOffset, GroupEvent, GroupNumber, History, Mark};
 
@@ -28,7 +28,12 @@ impl Commits {
 
     /// Describes what is wrong with the response to an OffsetFetch sent at `requested_at`, if
     /// anything.
-    fn violation(&self, requested_at: Mark, found: Option<FoundOffset>) -> Option<String> {
+    fn violation(
+        &self,
+        requested_at: Mark,
+        found: Option<FoundOffset>,
+        may_be_lowered: bool,
+    ) -> Option<String> {
         let mut known = self
             .0
             .iter()
@@ -38,7 +43,10 @@ impl Commits {
             return Some(format!("has no offset, after {lost:?}"));
         };
         let commit = found.commit.and_then(|number| self.0.get(&number));
-        let Some(commit) = commit.filter(|commit| commit.offset == found.offset) else {
+        let fits = |it: &&Commit| {
+            it.offset == found.offset || (may_be_lowered && found.offset < it.offset)
+        };
+        let Some(commit) = commit.filter(fits) else {
             return Some(format!("has {found:?}, which was never committed"));
         };
         // A commit with an unknown outcome may have taken effect at any time.
@@ -51,6 +59,12 @@ impl Commits {
 pub(super) fn check(history: &History) -> Vec<String> {
     let mut partitions: BTreeMap<PartitionKey, Commits> = BTreeMap::new();
     let mut violations = Vec::new();
+    let mut lowered: BTreeSet<PartitionKey> = BTreeSet::new();
+    for (_, group, event) in history.groups() {
+        if let GroupEvent::RecordsGivenUp { partition } = event {
+            lowered.insert((group, *partition));
+        }
+    }
     for (now, group, event) in history.groups() {
         match event {
             GroupEvent::CommitSent { commit, offsets } => {
@@ -74,7 +88,8 @@ pub(super) fn check(history: &History) -> Vec<String> {
             } => {
                 for &(partition, found) in offsets {
                     let commits = partitions.entry((group, partition)).or_default();
-                    if let Some(violation) = commits.violation(*requested_at, found) {
+                    let is_lowered = lowered.contains(&(group, partition));
+                    if let Some(violation) = commits.violation(*requested_at, found, is_lowered) {
                         violations.push(format!("{group}, partition {partition} {violation}"));
                     }
                     if let Some(commit) = found.and_then(|found| found.commit) {
@@ -133,6 +148,7 @@ mod tests {
     #[test]
     fn an_offset_that_was_never_committed_is_found() {
         assert_eq!(count_violations(true, Some(found(21, 2))), 1);
+        assert_eq!(count_violations(true, Some(found(19, 2))), 1);
         assert_eq!(count_violations(true, Some(found(20, 3))), 1);
     }
 

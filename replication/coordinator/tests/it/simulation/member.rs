@@ -199,6 +199,7 @@ impl Member {
         let position = self.positions.entry(index).or_insert(0);
         *position += 1;
         let offset = NewOffset {
+            committed_in: None,
             topic: topic("t"),
             topic_id: TopicId::ZERO,
             partition: partition(index),
