@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use types::ErrorCode;
 use wire::messages as m;
 
 use crate::support::librdkafka::{self, read_partition};
-use crate::support::requests::{call_latest, create_topic, metadata};
+use crate::support::requests::{await_coordinators, call_latest, commit, create_topic, metadata};
 use crate::support::scratch::copy_directory;
-use crate::support::transactions::{PROTOCOLS, Producer, TOPIC};
+use crate::support::transactions::{GROUP, PROTOCOLS, Producer, TOPIC};
 use crate::support::{Caller, Node, Port, Scratch};
 
 /// A node with the topic, which keeps its port across restarts.
@@ -24,7 +25,7 @@ impl Fixture {
             scratch: Scratch::new(name),
         };
         let node = fixture.restart();
-        create_topic(&mut Caller::new(node.address(), "admin"), TOPIC, 1);
+        create_topic(&mut Caller::new(node.address(), "admin"), TOPIC, 2);
         (fixture, node)
     }
 
@@ -125,6 +126,50 @@ fn a_restored_coordinator_gives_no_two_instances_the_same_identity() {
         new.commit().unwrap();
         assert_eq!(new.settled(0), ["new"]);
     }
+}
+
+#[test]
+fn a_transaction_that_runs_through_a_restore_does_not_commit() {
+    for protocol in PROTOCOLS {
+        let (fixture, node) = Fixture::start("restored_transaction");
+        let start = |name| Producer::start(&[fixture.port.address()], name, protocol);
+        let (mut idle, mut open) = (start("idle"), start("open"));
+        open.send(0, "backed up").unwrap();
+        let node = fixture.back_up(node);
+        idle.send(0, "lost").unwrap();
+        open.send(0, "lost").unwrap();
+        let node = fixture.restore(node, "");
+        // A second start does not look like a restore.
+        node.kill();
+        let _node = fixture.restart();
+        assert!(idle.send(1, "half").is_err());
+        for mut producer in [idle, open] {
+            assert_eq!(producer.commit(), Err(ErrorCode::ProducerFenced));
+        }
+        let mut new = start("idle");
+        new.send(0, "new").unwrap();
+        new.commit().unwrap();
+        assert_eq!(new.settled(0), ["new"]);
+    }
+}
+
+#[test]
+fn an_operator_can_mark_the_snapshot_of_a_volume_as_restored() {
+    let (fixture, node) = Fixture::start("marked_snapshot");
+    let mut producer = Producer::start(&[fixture.port.address()], "job", PROTOCOLS[0]);
+    write(&node, "kept");
+    let mut caller = Caller::new(node.address(), "admin");
+    await_coordinators(&mut caller);
+    commit(&mut caller, GROUP, TOPIC, 0, 5);
+    node.kill();
+    let node = fixture.restart();
+    assert_eq!(producer.stable_offset(), Ok(5));
+    producer.send(1, "open").unwrap();
+    node.kill();
+    fs::write(fixture.data().join("origin"), b"").unwrap();
+    let _node = fixture.restart();
+    assert_eq!(producer.stable_offset(), Ok(1));
+    assert_eq!(producer.commit(), Err(ErrorCode::ProducerFenced));
 }
 
 #[test]

@@ -110,9 +110,9 @@ pub use contract::{
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
-    DirLock, birth_time, create_dir, create_dir_all, denied, denied_below, device_id, disk_space, exists,
-    find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations, pending_read_age,
-    read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
+    DirLock, birth_time, create_dir, create_dir_all, denied, denied_below, device_id, disk_space,
+    exists, find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations,
+    pending_read_age, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
 pub use families::bind_blocking;
 pub use file::{File, FileReader};

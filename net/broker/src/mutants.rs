@@ -31,6 +31,14 @@ types::mutants! {
         ProducerIdsNotSkipped,
         /// A standalone node continues with the leader epochs and incarnations of its metadata.
         StandaloneTrustsCounters,
+        /// A node takes the files of a backup for those of its last run.
+        CopiedFilesTrusted,
+        /// The transactional producers from before a restore are not fenced.
+        RestoredProducersContinue,
+        /// A committed offset stays although its partition has lost the records below it.
+        LostOffsetsKept,
+        /// A new leader accepts any first sequence, although the batch before it went to the old one.
+        NewLeaderAcceptsAnySequence,
 
         /// A recovery of the quorum keeps the epochs, IDs, incarnations and ISRs of the surviving
         /// log.

@@ -98,6 +98,7 @@ impl Controller {
             Request::BalanceLeaders { except } => Ok(decide::elections::balance(&context, except)),
             Request::RecoverPartitions(ends) => Ok(decide::elections::recover(&context, ends)),
             Request::SkipCounters => Ok(decide::rollback::skip_counters(&context)),
+            Request::SkipAfterRestore => Ok(decide::rollback::skip_after_restore(&context)),
             Request::AlterPartitionReassignments {
                 assignments,
                 allow_replication_factor_change,
@@ -176,6 +177,7 @@ fn level_of(request: &Request) -> u16 {
         | Request::ElectLeaders { .. }
         | Request::BalanceLeaders { .. }
         | Request::SkipCounters
+        | Request::SkipAfterRestore
         | Request::SkipProducerIds { .. }
         // Below the level that stores ACLs, there are none to delete.
         | Request::DeleteAcls(_)

@@ -18,6 +18,7 @@
 mod broker;
 mod effective_quota;
 mod partition;
+mod restore;
 pub(crate) mod shared_map;
 mod tiers;
 
@@ -39,6 +40,7 @@ use shared_map::SharedMap;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Run};
 pub use partition::{Partition, Reassignment, Replica, ReplicaState};
+pub use restore::Restore;
 pub use types::{BrokerEpoch, PartitionEpoch};
 
 /// Explicitly set configs, by name.

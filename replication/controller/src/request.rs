@@ -115,6 +115,9 @@ pub enum Request {
     /// Skips the leader epochs, incarnations and producer IDs that undone changes may have handed
     /// out. This must be the first request after an election that could have undone any.
     SkipCounters,
+    /// Takes the place of `SkipCounters` if the controller's own files are a copy. No other voter has
+    /// verified them, so the whole cluster counts as restored.
+    SkipAfterRestore,
     /// Starts or cancels partition reassignments.
     AlterPartitionReassignments {
         assignments: Vec<ReplicaAssignment>,

@@ -8,7 +8,7 @@ use types::{ByteCount, EpochOffset, Marker, Monotonic, Principal, ProducerId, Ti
 
 use crate::entry::{Entry, InitStage, Waiting, Write};
 use crate::event::{Event, EventKind};
-use crate::identity::{PartitionName, Partitions, TransactionalId};
+use crate::identity::{PartitionName, Partitions, Producer, TransactionalId};
 use crate::memory::{Ledger, id_size};
 use crate::mutants::{Mutant, is_on};
 use crate::record::Record;
@@ -218,11 +218,32 @@ impl Coordinator {
                 None => return Err(Box::new(Ok(Response::Resolved(Resolution::Unknown)))),
             },
         };
+        if request
+            .sender()
+            .is_some_and(|it| self.precedes_restore(now, id, it))
+        {
+            return fail(TransactionError::Fenced);
+        }
         let waiting = self.entries.get(id).map_or(0, |it| it.waiting.len());
         if waiting >= WAITING_MAX {
             return fail(TransactionError::Concurrent);
         }
         Ok(id.clone())
+    }
+
+    fn precedes_restore(&self, now: Now, id: &TransactionalId, producer: Producer) -> bool {
+        let Some(restore) = self.settings.restore else {
+            return false;
+        };
+        if producer.id < restore.next_producer_id {
+            return true;
+        }
+        if let Some(entry) = self.entries.get(id).filter(|it| it.committed.is_some()) {
+            return entry.is_restored(producer);
+        }
+        // The ID was created after the backup, unless it has had the time to expire.
+        let elapsed = u64::try_from(now.expiry.0.saturating_sub(restore.at.0)).unwrap_or(0);
+        Duration::from_millis(elapsed) < self.settings.id_expiration
     }
 
     /// Returns whether another ID of a user fits, expiring the longest idle ones early if necessary.
@@ -300,6 +321,7 @@ impl Coordinator {
         let kind = match next {
             None if is_evicted => EventKind::Evicted,
             None => EventKind::Expired,
+            Some(_) if entry.is_restored(state.producer) => EventKind::Restored,
             Some(_) if stage == Some(InitStage::Aborted) => EventKind::Superseded,
             Some(_) if entry.due.is_some_and(|due| due <= now.monotonic) => {
                 EventKind::TimedOut(state.timeout)

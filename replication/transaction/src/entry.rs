@@ -6,7 +6,7 @@ use std::time::Duration;
 use types::{EpochOffset, LeaderEpoch, Marker, Monotonic, Offset, Principal, ProducerId};
 
 use crate::connections::Connections;
-use crate::identity::Partitions;
+use crate::identity::{Partitions, Producer};
 use crate::mutants::{Mutant, is_on};
 use crate::request::{Description, Now, Request, RequestId, Settings};
 use crate::state::{Decision, Phase, Transaction, TransactionState};
@@ -31,6 +31,8 @@ pub(crate) struct Entry {
     /// The producer ID that an earlier coordinator has stored. That coordinator may also have issued
     /// later epochs of it, if the log has been restored from a backup since.
     pub(crate) inherited: Option<ProducerId>,
+    /// Whether the inherited producer is from before the last restore.
+    is_restored: bool,
     pub(crate) writing: Option<Write>,
     /// The partitions in which the marker of the latest decision is not committed yet.
     pub(crate) unmarked: Partitions,
@@ -76,6 +78,7 @@ impl Entry {
             committed: None,
             at: UNKNOWN_LOCATION,
             inherited: None,
+            is_restored: false,
             writing: None,
             unmarked: Partitions::new(),
             connections: Connections::default(),
@@ -146,6 +149,9 @@ impl Entry {
             return;
         };
         self.inherited = Some(state.producer.id);
+        self.is_restored = settings.restore.is_some_and(|it| {
+            state.producer.id < it.next_producer_id || Some(self.at.epoch) < it.leader_epoch
+        });
         self.connections = Connections::inherited(now.monotonic);
         // The earlier coordinator's clock may have been ahead, so the elapsed time is at least
         // zero.
@@ -156,7 +162,11 @@ impl Entry {
         };
         match state.phase {
             Phase::Ongoing => {
-                self.due = after(state.started, state.timeout);
+                self.due = if self.is_restored {
+                    Some(now.monotonic)
+                } else {
+                    after(state.started, state.timeout)
+                };
                 self.unmarked = self.decided_partitions();
             }
             Phase::Prepare => {
@@ -167,6 +177,11 @@ impl Entry {
                 self.due = after(Some(state.updated), settings.id_expiration);
             }
         }
+    }
+
+    /// Returns whether a producer had this ID at the last restore.
+    pub(crate) fn is_restored(&self, producer: Producer) -> bool {
+        self.is_restored && self.inherited == Some(producer.id)
     }
 
     fn decided_partitions(&self) -> Partitions {

@@ -21,6 +21,8 @@ pub enum EventKind {
     Superseded,
     /// The transaction was aborted on behalf of one of its partitions.
     AbortRequested,
+    /// The transaction was aborted because a restore may have undone some of it.
+    Restored,
     /// The idle ID was deleted after its expiration time.
     Expired,
     /// The idle ID was deleted early, to make room for another.

@@ -42,8 +42,8 @@ pub use mutants::Mutant;
 pub use mutants::{choose, switch};
 pub use record::{DecodeError, Record};
 pub use request::{
-    Confirmation, Description, Listed, Now, Request, RequestId, Resolution, Response, Settings,
-    TransactionError,
+    Confirmation, Description, Listed, Now, Request, RequestId, Resolution, Response, Restore,
+    Settings, TransactionError,
 };
 pub use sequences::{FirstBatch, RefusedSequences};
 pub use state::{Decider, Decision, Phase, Transaction, TransactionState};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 pub use types::time::Now;
 use types::{
-    ByteCount, EpochOffset, Marker, Monotonic, ProducerId, TimestampMs, TransactionResult,
+    ByteCount, EpochOffset, LeaderEpoch, Marker, Monotonic, ProducerId, TimestampMs,
+    TransactionResult,
 };
 
 use crate::identity::{Claim, PartitionName, Partitions, Producer, Protocol, TransactionalId};
@@ -20,6 +21,19 @@ pub struct Settings {
     pub ids_max: usize,
     /// This coordinator's share of `transaction.memory.max.bytes`.
     pub memory_max: ByteCount,
+    pub restore: Option<Restore>,
+}
+
+/// The last restore of the cluster. It may have undone any part of a transaction, and the fencing of
+/// any producer. The producers from before it are therefore fenced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restore {
+    /// Lower IDs were issued before the backup.
+    pub next_producer_id: ProducerId,
+    /// The first leader epoch of the coordinator's log after the restore, if known. A log that was
+    /// not restored with the metadata has producers from after the backup too.
+    pub leader_epoch: Option<LeaderEpoch>,
+    pub at: TimestampMs,
 }
 
 /// Identifies a request until its response.
@@ -68,6 +82,18 @@ pub enum Request {
         /// Whether to abort the whole transaction if it is still ongoing.
         aborts: bool,
     },
+}
+
+impl Request {
+    /// Returns the producer that has sent the request, unless it is a new instance.
+    pub(crate) fn sender(&self) -> Option<Producer> {
+        match self {
+            Self::Init { producer, .. } => *producer,
+            Self::Add { producer, .. } | Self::End { producer, .. } => Some(*producer),
+            Self::Confirm { claim, .. } => Some(claim.identity()),
+            Self::Describe { .. } | Self::Resolve { .. } => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,7 +160,7 @@ pub enum TransactionError {
     UnknownId,
     #[error("the producer ID does not belong to the transactional ID")]
     WrongProducerId,
-    #[error("the producer was fenced by a newer instance or by the transaction's timeout")]
+    #[error("the producer was fenced by a newer instance, the transaction's timeout or a restore")]
     Fenced,
     #[error("the request is not valid in the transaction's state")]
     InvalidState,

@@ -118,7 +118,7 @@ pub(crate) fn next_step(entry: &mut Entry, scope: &mut Scope<'_>) -> Step {
 
 fn time_out(entry: &Entry, scope: &mut Scope<'_>) -> Step {
     let producer = entry.committed.as_ref().map(|state| state.producer);
-    let mut step = abort(entry, scope, producer);
+    let mut step = abort(entry, scope, producer.filter(|&it| !entry.is_restored(it)));
     if let (Step::Write(Write::State(state)), Some(producer)) = (&mut step, producer) {
         if is_on(Mutant::TimeoutKeepsEpoch)
             && let Some(decision) = &mut state.decision

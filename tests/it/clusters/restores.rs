@@ -1,13 +1,16 @@
 //! Tests in which a node's data directory is replaced by an older copy.
 
+use std::path::Path;
+
 use serde_json::json;
-use types::TimestampMs;
-use wire::messages::list_offsets;
+use types::{ErrorCode, TimestampMs};
+use wire::messages::{list_offsets, offset_commit};
 
 use crate::missing_files::folder;
 use crate::replication::{caller, code, create, list_offset, record, start};
 use crate::support::nodes::Nodes;
 use crate::support::scratch::copy_directory;
+use crate::support::transactions::{GROUP, PROTOCOLS, Producer, TOPIC, call};
 use crate::support::{equal, such_that, wait_for};
 
 /// Copies node 2's data, and then has node 1 acknowledge a second record. Kills all nodes, restores
@@ -129,4 +132,90 @@ fn a_follower_with_another_batch_in_the_same_epoch_copies_the_leaders() {
     nodes.await_health();
     nodes.stop(2);
     assert_eq!(std::fs::read(&segment).unwrap()[..size], original[..size]);
+}
+
+fn addresses(nodes: &Nodes) -> Vec<std::net::SocketAddr> {
+    (1..=3).map(|id| nodes.client_port(id).address()).collect()
+}
+
+/// Stops some nodes, does something with each one's data directory and backup, and starts them.
+fn with_stopped(nodes: &mut Nodes, ids: &[usize], work: impl Fn(&Path, &Path)) {
+    for &id in ids {
+        nodes.stop(id);
+        work(&nodes.data(id), &nodes.data(id).with_extension("backup"));
+    }
+    for &id in ids {
+        nodes.spawn(id, &[]);
+    }
+    for &id in ids {
+        nodes.await_log(id, " ready");
+    }
+    nodes.await_health();
+}
+
+fn put_back(data: &Path, backup: &Path) {
+    std::fs::remove_dir_all(data).unwrap();
+    copy_directory(backup, data);
+}
+
+fn commit(nodes: &Nodes, committed_offset: i64) {
+    let request = offset_commit::Request {
+        group_id: GROUP.to_owned(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![offset_commit::Topic {
+            name: TOPIC.to_owned(),
+            partitions: vec![offset_commit::Partition {
+                committed_offset,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let code = |it: &offset_commit::Response| it.topics[0].partitions[0].error_code;
+    call(&addresses(nodes), &request, 7, code).unwrap();
+}
+
+#[test]
+fn a_group_skips_no_record_after_a_sole_replica_is_restored() {
+    let mut nodes = Nodes::start("restores-offsets", 3);
+    nodes.await_health();
+    create(&nodes, TOPIC, &[2]);
+    let mut client = Producer::start(&addresses(&nodes), "job", PROTOCOLS[0]);
+    let produce = |nodes: &Nodes| nodes.run_ok(&format!("produce {TOPIC}"), b"a\nb\nc\n");
+    with_stopped(&mut nodes, &[2], copy_directory);
+    produce(&nodes);
+    commit(&nodes, 3);
+    with_stopped(&mut nodes, &[2], put_back);
+    assert_eq!(client.stable_offset(), Ok(1));
+    produce(&nodes);
+    assert_eq!(client.stable_offset(), Ok(1));
+    commit(&nodes, 100);
+    with_stopped(&mut nodes, &[2], |_, _| ());
+    assert_eq!(client.stable_offset(), Ok(100));
+    // The other nodes have kept the coordinator's state.
+    client.send(0, "later").unwrap();
+    client.commit().unwrap();
+}
+
+#[test]
+fn a_transaction_that_runs_through_the_restore_of_a_cluster_does_not_commit() {
+    let mut nodes = Nodes::start("restores-whole", 3);
+    nodes.await_health();
+    create(&nodes, TOPIC, &[1, 2, 3]);
+    let all = addresses(&nodes);
+    let start = |protocol| Producer::start(&all, &format!("{protocol:?}"), protocol);
+    let mut producers = PROTOCOLS.map(start);
+    with_stopped(&mut nodes, &[1, 2, 3], copy_directory);
+    for producer in &mut producers {
+        producer.send(0, "lost").unwrap();
+    }
+    with_stopped(&mut nodes, &[1, 2, 3], put_back);
+    for mut producer in producers {
+        assert!(producer.send_offset(1).is_err());
+        assert_eq!(producer.commit(), Err(ErrorCode::ProducerFenced));
+        let mut new = start(producer.protocol);
+        new.send(0, "new").unwrap();
+        new.commit().unwrap();
+    }
 }

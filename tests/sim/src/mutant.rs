@@ -297,6 +297,9 @@ const REPAIRS_MUTANTS: &[Mutant] = &[
 const ROLLBACKS_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::ProducerIdsNotSkipped),
     Mutant::Broker(Broker::StandaloneTrustsCounters),
+    Mutant::Broker(Broker::CopiedFilesTrusted),
+    Mutant::Broker(Broker::RestoredProducersContinue),
+    Mutant::Broker(Broker::LostOffsetsKept),
     Mutant::Transaction(Transaction::InheritedProducerIdKept),
     Mutant::Storage(Storage::MetadataCopyOverwritten),
 ];
@@ -480,8 +483,11 @@ mod tests {
         let elsewhere = of_transactions.len() + of_tiering.len() + of_budget.len();
         assert_eq!(storage.count() + elsewhere, Storage::ALL.len());
         let broker = all().filter(|it| matches!(it, Mutant::Broker(_)));
-        // A directed test catches `TruncationCancelled`.
-        assert_eq!(broker.count() + 1, Broker::ALL.len());
+        let directed = [
+            Broker::TruncationCancelled,
+            Broker::NewLeaderAcceptsAnySequence,
+        ];
+        assert_eq!(broker.count() + directed.len(), Broker::ALL.len());
         let serving = all().filter(|it| matches!(it, Mutant::Serving(_)));
         let directed = [Serving::DeletionDiscardsLetters];
         assert_eq!(serving.count() + directed.len(), Serving::ALL.len());

@@ -108,9 +108,9 @@ pub(crate) use context::{
 pub use cpu_meter::CpuMeter;
 pub(crate) use cpus::{affinity, allowed_cpus};
 pub(crate) use dir::{
-    DirLock, birth_time, create_dir, create_dir_all, denied, denied_below, device_id, disk_space, exists,
-    find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations, pending_read_age,
-    read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
+    DirLock, birth_time, create_dir, create_dir_all, denied, denied_below, device_id, disk_space,
+    exists, find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations,
+    pending_read_age, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
 pub(crate) use dir_checks::{check_data_dir, check_file_calls};
 pub(crate) use executor::Task;

@@ -43,6 +43,8 @@ pub struct ControllerDriver {
     applied_revision: Watch<u64>,
     /// The latest term in which this node has committed a skip of producer IDs.
     ids_skipped_in: Cell<Option<u64>>,
+    /// Whether the metadata was read from copied files, and the broker has not registered yet.
+    is_copy: Cell<bool>,
 }
 
 impl ControllerDriver {
@@ -54,7 +56,12 @@ impl ControllerDriver {
             applied: Watch::new(Some(0)),
             applied_revision: Watch::new(0),
             ids_skipped_in: Cell::new(None),
+            is_copy: Cell::new(false),
         }
+    }
+
+    pub(crate) fn set_copy(&self, is_copy: bool) {
+        self.is_copy.set(is_copy);
     }
 
     pub(crate) fn quorum(&self) -> &Rc<QuorumDriver<Metadata>> {
@@ -206,7 +213,11 @@ impl ControllerDriver {
     /// rolled back.
     fn skip_before(&self, request: &Request) -> Option<Request> {
         if self.must_skip_counters() {
-            return Some(Request::SkipCounters);
+            return Some(if self.is_copy.get() {
+                Request::SkipAfterRestore
+            } else {
+                Request::SkipCounters
+            });
         }
         let &Request::AllocateProducerIds(node) = request else {
             return None;

@@ -120,6 +120,7 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
             others: LogCondition::Intact,
         },
         stopped_runs: message.stopped_runs,
+        is_copy: message.is_copy,
         recent_logs: (message.recent_logs.into_iter().filter_map(incarnation)).collect(),
         newest_log: incarnation(message.newest_log),
         undone_epoch: LeaderEpoch::new(message.undone_epoch),
@@ -390,7 +391,8 @@ impl RpcHandler for calls::ForwardToLeader {
     async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         // The console reads from every node on behalf of its user.
         let key = ApiKey::from_wire(self.request.api_key);
-        if !key.is_some_and(|key| key == ApiKey::Produce || is_read_only(key)) {
+        let is_for_leader = matches!(key, Some(ApiKey::Produce | ApiKey::OffsetForLeaderEpoch));
+        if !is_for_leader && !key.is_some_and(is_read_only) {
             return Err(CallRejection::Refused(
                 "this API cannot be forwarded to a partition leader".to_owned(),
             ));

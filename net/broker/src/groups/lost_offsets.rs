@@ -11,7 +11,9 @@ use std::time::Duration;
 use controller::Image;
 use coordinator::record::CommittedOffset;
 use coordinator::{FetchedTopic, GroupError};
-use types::{CollectMap, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicName, TopicPartition};
+use types::{
+    CollectMap, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicName, TopicPartition,
+};
 use wire::Message as _;
 use wire::api::ApiKey;
 use wire::messages::offset_for_leader_epoch as message;
@@ -67,7 +69,10 @@ pub(super) async fn lower_lost(
     }
     let lookup = Box::pin(kept_ends(shard, controller, &suspects));
     let ends = runtime::timeout(LOOKUP_TIMEOUT, lookup).await;
-    for (committed, end) in offsets.into_iter().zip(ends.map_err(|_| GroupError::Loading)??) {
+    for (committed, end) in offsets
+        .into_iter()
+        .zip(ends.map_err(|_| GroupError::Loading)??)
+    {
         if let Some(end) = end.map(Offset::get).filter(|&it| it < committed.offset) {
             committed.offset = end;
             committed.leader_epoch = None;

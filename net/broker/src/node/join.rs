@@ -142,7 +142,9 @@ pub(super) async fn join(
         current: data.generation(),
         registered: data.registered_generation().await,
     };
+    let is_copy = restored::is_copy(data).await;
     let controller = start_quorum(shard, &transport, (id, generations), (log, content))?;
+    controller.set_copy(is_copy);
     let dialer = Rc::clone(&transport.dialer);
     let active = ActiveController::new(Rc::clone(&controller), dialer, &shard.config);
     transport.service.open(Rc::clone(&active));
@@ -387,6 +389,7 @@ impl Joined {
         start.data.first().record_registration().await?;
         let mut message = RegisterBroker {
             stopped_runs: restored::stopped_runs(start.data).await,
+            is_copy: is_older_copy || restored::has_copy(start.data).await,
             recent_logs: restored::recent_logs(&self.controller, start.data).await,
             ..self.registration(shard.config.rack.clone(), &start)
         };
@@ -421,6 +424,7 @@ impl Joined {
             offline_logs: Vec::new(),
             unsynced_logs: Vec::new(),
             undone_epoch: -1,
+            is_copy: false,
             ..message
         };
         let (broker, is_rejected) = (Rc::clone(&self.broker), Rc::clone(&self.is_rejected));
@@ -566,6 +570,7 @@ impl Joined {
             offline_logs: start.conditions.offline.clone(),
             unsynced_logs: start.conditions.unsynced.clone(),
             stopped_runs: Vec::new(),
+            is_copy: false,
             recent_logs: Vec::new(),
             newest_log: start.newest_log.map_or(-1, |log| log.0.cast_signed()),
             undone_epoch: undone_epoch.map_or(-1, LeaderEpoch::get),

@@ -51,7 +51,7 @@ use crate::controller::{
 use crate::http::{Admin, Console, Pages, Sources};
 use crate::mutants::{Mutant, is_on};
 use crate::repair::{watch_old_logs, watch_refetch_notes};
-use crate::replication::restored::standalone_start;
+use crate::replication::restored::{self, standalone_start};
 use crate::replication::{Conditions, start_replication};
 use crate::shard::{OpenParams, Placement, Shard, ShardMesh, ShardRequest, ShardResponse};
 
@@ -440,6 +440,7 @@ async fn open_logs(
         (conditions, newest_log),
     )
     .await?;
+    restored::adopt(&driver, &data).await;
     data.clear_power_failure().await?;
     set_once(&node.services.local_controller.driver, driver);
     // Serve only after registration. Metadata without this broker would leave its clients with no
@@ -503,7 +504,9 @@ async fn register(
             let configured = plan.config.advertised.first();
             let host = configured.map_or("127.0.0.1", |it| it.address.host());
             let admin = admin.map(|address| admin_endpoint(address, host));
+            let is_copy = restored::has_copy(data).await;
             let registration = controller::Request::RegisterBroker(Registration {
+                is_copy,
                 replaces: previous_epoch,
                 rack: plan.config.rack.clone(),
                 endpoints: plan.config.advertised.iter().map(endpoint).collect(),

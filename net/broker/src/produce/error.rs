@@ -15,7 +15,9 @@ pub(super) fn append_code(rejection: &AppendRejection) -> ErrorCode {
         AppendRejection::Gone => ErrorCode::UnknownTopicOrPartition,
         AppendRejection::NotLeader => ErrorCode::NotLeaderOrFollower,
         AppendRejection::Mirror => ErrorCode::PolicyViolation,
-        AppendRejection::NotEnoughReplicas | AppendRejection::MustBeRepeated => ErrorCode::NotEnoughReplicas,
+        AppendRejection::NotEnoughReplicas | AppendRejection::MustBeRepeated => {
+            ErrorCode::NotEnoughReplicas
+        }
         AppendRejection::TimedOut => ErrorCode::RequestTimedOut,
         AppendRejection::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
         AppendRejection::Invalid(invalid) => invalid_code(invalid),

@@ -39,7 +39,9 @@ pub(super) async fn append_after_election(
 ) -> AppendResult {
     let is_new = |&batch: &_| {
         let refusals = &shard.refusals;
-        !refusals.with(part.partition, part.leader_epoch, |it| it.is_repeated(batch))
+        !refusals.with(part.partition, part.leader_epoch, |it| {
+            it.is_repeated(batch)
+        })
     };
     let batch = batch_of(part).map(|it| it.0).filter(is_new);
     let is_doubtful =

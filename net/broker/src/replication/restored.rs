@@ -2,7 +2,8 @@
 //!
 //! The controller decides how far to trust such a node (`Registration::may_be_restored`). This
 //! module collects the evidence, and lets the node register even though a later run has already
-//! registered. A standalone node has no such evidence, so it skips its counters at every start.
+//! registered. A standalone node cannot recognize the snapshot of a volume, so it skips its counters
+//! at every start.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -12,7 +13,7 @@ use controller::Image;
 use controller::image::{Broker, Partition, ReplicaState};
 use controller::request::Standalone;
 use quorum::Generations;
-use storage::{DataDirs, Layout};
+use storage::{DataDir, DataDirs, Layout};
 use types::{ByteCount, Incarnation, LeaderEpoch, NodeId, PartitionEpoch, VoterId};
 
 use super::conditions::Conditions;
@@ -38,8 +39,8 @@ const FREE_SPACE_MIN: ByteCount = ByteCount::mib(1);
 
 /// Returns what a standalone node needs to skip its counters.
 ///
-/// On a full disk its partitions keep their epochs, unless a log is ahead of its partition.
-/// Otherwise each start would take from the reserve that deleting a topic needs.
+/// On a full disk its partitions keep their epochs, unless a log is ahead of its partition or
+/// is a copy. Otherwise each start would take from the reserve that deleting a topic needs.
 pub(crate) async fn standalone_start(
     shard: &Shard,
     data: &DataDirs,
@@ -50,11 +51,38 @@ pub(crate) async fn standalone_start(
     let space = runtime::disk_space(data.first().layout().path()).await;
     // A file system without a limit reports no space at all.
     let is_full = space.is_ok_and(|it| it.total.0 > 0 && it.free < needed);
-    let renews = !is_full || conditions.undone_epoch.is_some();
+    let renews = !is_full || conditions.undone_epoch.is_some() || has_copy(data).await;
     (!mutants::is_on(Mutant::StandaloneTrustsCounters)).then(|| Standalone {
         random: u32::from_le_bytes(runtime::random_bytes()),
         epochs_above: renews.then(|| conditions.highest_epoch.unwrap_or(LeaderEpoch::ZERO)),
     })
+}
+
+/// Returns whether a directory's files were restored from a backup or moved.
+pub(crate) async fn is_copy(directory: &DataDir) -> bool {
+    directory.is_copy().await && !mutants::is_on(Mutant::CopiedFilesTrusted)
+}
+
+/// Returns whether [`is_copy`] holds for any online data directory.
+pub(crate) async fn has_copy(data: &DataDirs) -> bool {
+    for directory in data.all().filter_map(|(_, opened)| opened.ok()) {
+        if is_copy(directory).await {
+            return true;
+        }
+    }
+    false
+}
+
+/// Stops treating the files as a copy. The broker's registration has committed what follows from that.
+pub(crate) async fn adopt(controller: &ControllerDriver, data: &DataDirs) {
+    controller.set_copy(false);
+    for (path, opened) in data.all() {
+        let Ok(directory) = opened else { continue };
+        if is_copy(directory).await {
+            tracing::info!(directory = %path.display(), "the data directory was restored or moved");
+        }
+        directory.adopt().await;
+    }
 }
 
 /// Returns, for each online data directory, the ID of the run that shut it down cleanly, or zeros

@@ -15,13 +15,14 @@ use runtime::{Payer, Queue, Sender, oneshot};
 use storage::{FirstSequence, Log};
 use transaction::{
     Action, Coordinator, Counts, Event, EventKind, Listed, Now, PartitionName, Partitions, Record,
-    Request, RequestId, Response, Settings, TransactionError, TransactionalId,
+    Request, RequestId, Response, Restore, Settings, TransactionError, TransactionalId,
 };
 use types::{ByteCount, EpochOffset, Marker, Monotonic, PartitionIndex, TopicPartition};
 
 use super::markers;
 use crate::controller::ProducerIds;
 use crate::coordinators::{Driver, Entry, Feature, Peers, ReplayError, State, batch, replay};
+use crate::mutants::{Mutant, is_on};
 use crate::partition::{Acks, AppendedBatch};
 use crate::replication::{Replicas, still_leads};
 use crate::shard::log_event;
@@ -147,6 +148,7 @@ impl Driver<TransactionalIds> {
             id_expiration: config.transactional_id_expiration,
             ids_max: config.transactional_ids_max,
             memory_max: self.memory_share(),
+            restore: self.last_restore(),
         };
         self.load(async || load(self.partition.log(), settings).await)
             .await;
@@ -158,6 +160,16 @@ impl Driver<TransactionalIds> {
         self.activate(|it, now| it.activate_as(now, owner)).await;
         self.start_timer();
         self.serve();
+    }
+
+    fn last_restore(&self) -> Option<Restore> {
+        let image = self.shard.image();
+        let restore = image.last_restore()?;
+        (!is_on(Mutant::RestoredProducersContinue)).then_some(Restore {
+            next_producer_id: restore.next_producer_id,
+            leader_epoch: image.partition(self.partition.id())?.unclean_epoch,
+            at: restore.at,
+        })
     }
 
     /// Divides the shard's pool between all its replicas of `__transaction_state`, so that it still
@@ -252,6 +264,7 @@ impl Driver<TransactionalIds> {
             EventKind::AbortRequested => {
                 aborted("the leader of one of its partitions asked for it");
             }
+            EventKind::Restored => aborted("the data directory was restored or moved"),
             EventKind::Expired => deleted("it has expired after transactional.id.expiration.ms"),
             EventKind::Evicted => deleted("it was idle, and its coordinator is full"),
         }
@@ -284,8 +297,11 @@ impl Driver<TransactionalIds> {
     }
 
     async fn allocate_producer_id(self: Rc<Self>) {
+        let first = self.last_restore().map(|it| it.next_producer_id);
         loop {
             match self.feature.producer_ids.take(self.shard.node()).await {
+                // A broker that kept running has a block of IDs that are fenced.
+                Ok(id) if Some(id) < first => {}
                 Ok(id) => return self.step(|it, now| it.producer_id_allocated(now, id)),
                 Err(_) => runtime::sleep(RETRY_INTERVAL).await,
             }

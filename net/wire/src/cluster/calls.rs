@@ -246,6 +246,8 @@ message! {
         /// The highest leader epoch in the logs that undone changes to the metadata may have handed
         /// out, or -1 for none.
         pub undone_epoch: i32 [0+ tag 3] default (-1),
+        /// Whether a data directory is known to be a copy.
+        pub is_copy: bool [0+ tag 7],
     }
 }
 

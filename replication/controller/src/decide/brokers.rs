@@ -13,7 +13,9 @@ use types::{Incarnation, NodeId};
 use crate::decide::changes::Changes;
 use crate::decide::configs::check_broker;
 use crate::decide::draft::{Context, Draft, check_epoch};
-use crate::decide::rollback::{skip_epoch, skip_incarnations, skip_standalone_epochs};
+use crate::decide::rollback::{
+    record_restore, skip_epoch, skip_incarnations, skip_standalone_epochs,
+};
 use crate::error::DecideError;
 use crate::image::{
     Broker, BrokerEpoch, COUNTER_MAX, Image, LEVEL_CLUSTER, LEVEL_DEDICATED_CONTROLLERS,
@@ -94,6 +96,9 @@ pub(crate) fn register(
         let mut records = restart(draft.image(), registration).into_records();
         records.push(registered(node, broker));
         draft.push_independent(records);
+    }
+    if registration.is_copy && standalone.is_some() {
+        record_restore(&mut draft, context.now);
     }
     if let Some(next) = incarnation_after(image, registration.newest_log) {
         draft.push(Record::IncarnationsSkipped { next });
@@ -211,6 +216,9 @@ fn restart<'a>(image: &'a Image, registration: &Registration) -> Changes<'a> {
             change.mark_unverified(other);
         }
         change.set_log_condition(node, conditions.of(replica.incarnation));
+        if registration.is_copy {
+            change.resume_from_copy(node);
+        }
     })
 }
 

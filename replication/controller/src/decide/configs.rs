@@ -13,7 +13,7 @@ use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::{mirrors, tiers};
 use crate::error::DecideError;
-use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS};
+use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS, Restore};
 use crate::record::{ConfigScope, ConfigsChanged, GroupConfigsChanged, Record};
 use crate::request::{
     ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Decision, Mode, Reply,
@@ -113,6 +113,7 @@ fn alter_one(
         mirrors::check_changes(resource.configs, &item.change, &mut changes)?;
     }
     changes.retain(|(name, value)| resource.configs.get(name) != value.as_ref());
+    changes.retain(|(name, _)| name != Restore::KEY);
     if changes.is_empty() {
         return Ok(());
     }

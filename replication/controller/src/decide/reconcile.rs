@@ -105,6 +105,18 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Lets a sole replica that is a copy lead in a new epoch, as after an unclean election. Its
+    /// next records may reuse the offsets of those that it has lost.
+    pub(crate) fn resume_from_copy(&mut self, node: NodeId) {
+        if let [only] = &self.next.replicas[..]
+            && only.state != ReplicaState::OutOfSync
+            && !only.is_offline
+        {
+            self.deposed = Some(node);
+            self.next.unclean_epoch = Some(self.current.leader_epoch.next());
+        }
+    }
+
     pub(crate) fn set_state(&mut self, node: NodeId, state: ReplicaState) {
         if let Some(replica) = self.next.replicas.iter_mut().find(|it| it.node == node) {
             replica.state = state;

@@ -7,8 +7,10 @@ use types::mirror::COPIED_PRODUCER_BIT;
 use types::{Incarnation, LeaderEpoch, NodeId, ProducerId, TimestampMs};
 
 use crate::decide::draft::{Context, Draft};
-use crate::image::{COUNTER_MAX, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_EPOCHS, LEVEL_TERM_IDS};
-use crate::record::{ProducerIdsAllocated, Record};
+use crate::image::{
+    COUNTER_MAX, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_EPOCHS, LEVEL_TERM_IDS, Restore,
+};
+use crate::record::{ConfigScope, ConfigsChanged, ProducerIdsAllocated, Record};
 use crate::recovery::RecoveryTime;
 use crate::request::{Decision, Mode, Reply};
 
@@ -31,6 +33,28 @@ const EPOCHS_SPARED: u64 = 1 << 24;
 /// Skips after an election. The jumps are far shorter than those of a quorum recovery, which must
 /// pass them.
 pub(crate) fn skip_counters(context: &Context<'_>) -> Decision {
+    skipped_counters(context).finish(Mode::Commit, Reply::SkipCounters)
+}
+
+pub(crate) fn skip_after_restore(context: &Context<'_>) -> Decision {
+    let mut draft = skipped_counters(context);
+    record_restore(&mut draft, context.now);
+    draft.finish(Mode::Commit, Reply::SkipCounters)
+}
+
+/// Tells the transaction coordinators which producers may have written records that are gone.
+pub(crate) fn record_restore(draft: &mut Draft<'_>, now: TimestampMs) {
+    let restore = Restore {
+        next_producer_id: draft.image().next_producer_id(),
+        at: now,
+    };
+    draft.push(Record::ConfigsChanged(ConfigsChanged {
+        scope: ConfigScope::AllBrokers,
+        changes: vec![(Restore::KEY.to_owned(), Some(restore.value()))],
+    }));
+}
+
+fn skipped_counters<'a>(context: &Context<'a>) -> Draft<'a> {
     let image = context.image;
     let seconds = RecoveryTime::new(context.now).seconds();
     let mut draft = Draft::new(context);
@@ -47,7 +71,7 @@ pub(crate) fn skip_counters(context: &Context<'_>) -> Decision {
         let block = ProducerIdsAllocated { node, first, count };
         draft.push(Record::ProducerIdsAllocated(block));
     }
-    draft.finish(Mode::Commit, Reply::SkipCounters)
+    draft
 }
 
 pub(crate) fn skip_producer_ids(context: &Context<'_>, node: NodeId, random: u64) -> Decision {

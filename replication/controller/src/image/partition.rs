@@ -68,8 +68,8 @@ pub struct Partition {
     /// Increases whenever the leader changes, including to `None`.
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// The last epoch that began with an unclean election. Records that other replicas have from
-    /// earlier epochs may be missing on the leader, even if they were committed.
+    /// The last epoch that began with an unclean election, or with the restore of a sole replica.
+    /// Records of earlier epochs may be missing on the leader, even if they were committed.
     pub unclean_epoch: Option<LeaderEpoch>,
     /// The replicas, with the preferred leader first.
     pub replicas: Vec<Replica>,

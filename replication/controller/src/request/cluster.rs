@@ -27,6 +27,8 @@ pub struct Registration {
     /// For each data directory, the ID of the run that shut it down cleanly, or zeros if none did.
     /// Empty for releases that do not record it.
     pub stopped_runs: Vec<[u8; 16]>,
+    /// Whether a data directory is known to be a copy, which may lack acknowledged records.
+    pub is_copy: bool,
     /// Logs that are known to be at least as complete as every other replica, even if their
     /// directory is an older copy. The directory was written after all other replicas had left the
     /// ISR, and none has rejoined.
@@ -61,6 +63,7 @@ impl Registration {
             directories: Vec::new(),
             logs: ReportedLogs::ALL_INTACT,
             stopped_runs: Vec::new(),
+            is_copy: false,
             recent_logs: BTreeSet::new(),
             restarting: BTreeSet::new(),
             newest_log: None,

@@ -1,7 +1,9 @@
 //! Tests for the counters of a controller whose metadata may have been rolled back.
 
 use controller::image::{DirectoryId, FIRST_LEADER_EPOCH_MAX};
-use controller::request::{Registration, Standalone};
+use controller::request::{
+    ConfigAlteration, ConfigChanges, ConfigResource, Mode, Registration, Standalone,
+};
 use controller::{Request, snapshot};
 use types::mirror::COPIED_PRODUCER_BIT;
 use types::{Incarnation, LeaderEpoch, TimestampMs};
@@ -162,4 +164,41 @@ fn a_standalone_node_registers_with_data_that_is_older_than_its_metadata() {
         harness.commit(&Request::RegisterBroker(older)).unwrap();
         assert_eq!(harness.image().broker(NODE).unwrap().run, run);
     }
+}
+
+#[test]
+fn a_sole_replica_that_is_a_copy_leads_in_an_unclean_epoch() {
+    for is_copy in [false, true] {
+        let mut harness = with_topic();
+        let mut registration = Registration {
+            replaces: Some(harness.image().broker(NODE).unwrap().epoch),
+            is_copy,
+            ..registration(1)
+        };
+        registration.run.generation = 2;
+        (harness.commit(&Request::RegisterBroker(registration))).unwrap();
+        let partition = &harness.image().topic_named("a").unwrap().partitions[0];
+        assert_eq!(partition.leader, Some(NODE));
+        assert_eq!(partition.leader_epoch.get(), i32::from(is_copy));
+        let unclean_epoch = is_copy.then_some(partition.leader_epoch);
+        assert_eq!(partition.unclean_epoch, unclean_epoch);
+        // One node of a cluster does not fence its transactions.
+        assert_eq!(harness.image().last_restore(), None);
+    }
+}
+
+#[test]
+fn a_restore_of_the_cluster_outlasts_a_replacement_of_all_configs() {
+    let mut harness = with_topic();
+    harness.commit(&Request::SkipCounters).unwrap();
+    assert_eq!(harness.image().last_restore(), None);
+    harness.commit(&Request::SkipAfterRestore).unwrap();
+    let resources = vec![ConfigAlteration {
+        resource: ConfigResource::AllBrokers,
+        change: ConfigChanges::Replace(Vec::new()),
+    }];
+    let mode = Mode::Commit;
+    (harness.commit(&Request::AlterConfigs { resources, mode })).unwrap();
+    let restore = harness.image().last_restore().unwrap();
+    assert_eq!(restore.next_producer_id, harness.image().next_producer_id());
 }

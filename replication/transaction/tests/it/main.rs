@@ -13,6 +13,7 @@ mod leader;
 mod limits;
 mod records;
 mod recovery;
+mod restores;
 mod sequences;
 mod simulation;
 mod support;

@@ -22,6 +22,7 @@ pub(crate) const SETTINGS: Settings = Settings {
     id_expiration: Duration::from_hours(1),
     ids_max: 2,
     memory_max: ByteCount::mib(4),
+    restore: None,
 };
 
 pub(crate) fn id() -> TransactionalId {

@@ -20,6 +20,7 @@ const SETTINGS: Settings = Settings {
     id_expiration: Duration::from_millis(2_500),
     ids_max: 100,
     memory_max: ByteCount::mib(1),
+    restore: None,
 };
 
 struct Driver {

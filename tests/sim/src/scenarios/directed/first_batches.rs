@@ -33,7 +33,10 @@ fn send(run: &Run, producer: i64, sequence: i32) -> Option<ErrorCode> {
 #[test]
 fn a_first_batch_is_not_overtaken_at_a_new_leader() -> Checked {
     let run = after_election()?;
-    assert_eq!([1, 0, 1].map(|it| send(&run, 8, it)), [REFUSED, STORED, STORED]);
+    assert_eq!(
+        [1, 0, 1].map(|it| send(&run, 8, it)),
+        [REFUSED, STORED, STORED]
+    );
     mutants::switch(Mutant::NewLeaderAcceptsAnySequence, true);
     let overtaken = [1, 0].map(|it| send(&run, 9, it));
     mutants::switch(Mutant::NewLeaderAcceptsAnySequence, false);

@@ -4,10 +4,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use client::admin::{self, Committed};
 use record::{BatchBuilder, Batches, Compression, NewRecord};
-use types::{ErrorCode, ProducerEpoch, ProducerId, Sequence};
+use types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence};
 use wire::Call;
-use wire::messages::{add_partitions_to_txn, create_topics, end_txn, init_producer_id, produce};
+use wire::messages::{
+    add_partitions_to_txn, create_topics, end_txn, init_producer_id, offset_commit, offset_fetch,
+    produce,
+};
 
 use crate::checkers::{Checked, fail};
 use crate::harness::caller::{self, Client, NAMES_VERSION_MAX, Route};
@@ -24,6 +28,15 @@ const ATTEMPTS_MAX: u32 = 30;
 const PRODUCE_VERSION: i16 = 11;
 const END_TXN_VERSION: i16 = 3;
 
+/// The first versions in version 2 of the protocol.
+const V2_PRODUCE_VERSION: i16 = 12;
+const V2_END_TXN_VERSION: i16 = 5;
+
+/// A version of OffsetCommit and OffsetFetch for one group and topic names.
+const OFFSETS_VERSION: i16 = 7;
+
+const GROUP: &str = "restored";
+
 const TRANSACTIONAL_ID: &str = "restored";
 
 pub(super) type Caller = caller::Caller<Rc<Ledger>>;
@@ -34,6 +47,8 @@ pub(super) struct Ledger {
     pub(super) values: RefCell<BTreeMap<(i32, i64), [u8; 8]>>,
     /// The topics that were created since then.
     pub(super) topics: RefCell<BTreeSet<String>>,
+    /// The offsets that were committed since then, by partition.
+    pub(super) offsets: RefCell<BTreeMap<i32, i64>>,
 }
 
 impl Client for Ledger {
@@ -46,7 +61,9 @@ impl Client for Ledger {
 pub(super) struct Producer {
     pub(super) id: i64,
     pub(super) epoch: i16,
-    is_transactional: bool,
+    pub(super) is_transactional: bool,
+    /// Whether its transactions follow version 2 of the protocol.
+    is_v2: bool,
     sequences: BTreeMap<i32, Sequence>,
 }
 
@@ -104,11 +121,13 @@ pub(super) async fn start(mut caller: Caller, is_transactional: bool) -> Option<
     } else {
         Route::Node(caller.any_node())
     };
+    let is_v2 = is_transactional && caller.rng.percent(50);
     let response = caller.retry(route, (&request, i16::MAX), |it| it.error_code);
     response.await.map(|response| Producer {
         id: response.producer_id,
         epoch: response.producer_epoch,
         is_transactional,
+        is_v2,
         sequences: BTreeMap::new(),
     })
 }
@@ -117,14 +136,19 @@ pub(super) async fn start(mut caller: Caller, is_transactional: bool) -> Option<
 /// producer unless it has got an error, after which a real one would be replaced.
 pub(super) async fn write(mut caller: Caller, mut producer: Producer) -> Option<Producer> {
     let partition = i32::from(caller.rng.percent(50));
-    if producer.is_transactional {
+    let (produce_version, end_version) = if producer.is_v2 {
+        (V2_PRODUCE_VERSION, V2_END_TXN_VERSION)
+    } else {
+        (PRODUCE_VERSION, END_TXN_VERSION)
+    };
+    if producer.is_transactional && !producer.is_v2 {
         add_partition(&mut caller, &producer, partition).await?;
     }
     let value = caller.rng.next_u64().to_be_bytes();
     let request = produce_request(&mut producer, partition, &value);
     let code_of = |it: &produce::Response| it.responses[0].partition_responses[0].error_code;
     let route = Route::Leader(TOPIC, partition);
-    let response = (caller.retry(route, (&request, PRODUCE_VERSION), code_of)).await?;
+    let response = (caller.retry(route, (&request, produce_version), code_of)).await?;
     let offset = response.responses[0].partition_responses[0].base_offset;
     (caller.state.values.borrow_mut()).insert((partition, offset), value);
     if producer.is_transactional {
@@ -134,12 +158,44 @@ pub(super) async fn write(mut caller: Caller, mut producer: Producer) -> Option<
             producer_epoch: producer.epoch,
             committed: true,
         };
-        (caller.retry(coordinator(), (&request, END_TXN_VERSION), |it| {
-            it.error_code
-        }))
-        .await?;
+        let ended = caller.retry(coordinator(), (&request, end_version), |it| it.error_code);
+        let next = ended.await?;
+        if producer.is_v2 {
+            (producer.id, producer.epoch) = (next.producer_id, next.producer_epoch);
+            producer.sequences.clear();
+        }
     }
     Some(producer)
+}
+
+/// Commits the offsets of a group that has read every record of the ledger.
+pub(super) async fn commit_offsets(mut caller: Caller) {
+    let read = caller.state.values.borrow().clone().into_keys();
+    let offsets: BTreeMap<i32, i64> = read.map(|(index, offset)| (index, offset + 1)).collect();
+    let position = |(&index, &offset): (&i32, &i64)| {
+        let offset = Offset::new(offset).expect("the offset follows a record");
+        ((TOPIC.to_owned(), index), Committed::at(offset))
+    };
+    let request = admin::commit_offsets(GROUP, &offsets.iter().map(position).collect());
+    let code_of = |it: &offset_commit::Response| {
+        let partitions = it.topics.iter().flat_map(|it| &it.partitions);
+        partitions.map(|it| it.error_code).max().unwrap_or(0)
+    };
+    let route = Route::Group(GROUP.to_owned());
+    let response = (caller.retry(route, (&request, OFFSETS_VERSION), code_of)).await;
+    // A commit that has failed may still take effect.
+    (caller.state.offsets).replace(response.map_or_default(|_| offsets));
+}
+
+/// Returns the group's offsets by partition, unless its coordinator is unavailable.
+pub(super) async fn fetch_offsets(mut caller: Caller) -> Option<BTreeMap<i32, i64>> {
+    let request = admin::offsets_of_group(GROUP, OFFSETS_VERSION);
+    let code_of = |it: &offset_fetch::Response| it.error_code;
+    let route = Route::Group(GROUP.to_owned());
+    let response = (caller.retry(route, (&request, OFFSETS_VERSION), code_of)).await?;
+    let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    let offsets = partitions.map(|it| (it.partition_index, it.committed_offset));
+    Some(offsets.collect())
 }
 
 fn coordinator() -> Route {

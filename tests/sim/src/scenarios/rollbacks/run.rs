@@ -31,12 +31,20 @@ const UNIQUENESS: &str = "unique counters";
 /// The time that a restore takes. In it, the clock passes the epochs of a run's quick restarts.
 const RESTORE_TIME: Duration = Duration::from_mins(1);
 
+struct Backup {
+    /// The disks of all nodes.
+    disks: Vec<DiskImage>,
+    is_archive: bool,
+    /// The transactional producers as they were then.
+    producers: Vec<Producer>,
+}
+
 struct Run {
     cluster: Rc<Cluster>,
     ledger: Rc<Ledger>,
     rng: Rng,
-    /// The disks of all nodes at each backup.
-    backups: Vec<Vec<DiskImage>>,
+    directories: Directories,
+    backups: Vec<Backup>,
     producers: Vec<Producer>,
     identities: BTreeSet<(i64, i16)>,
     incarnations: BTreeMap<Incarnation, TopicId>,
@@ -60,11 +68,13 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         context: Rc::clone(&cluster.context),
         values: RefCell::default(),
         topics: RefCell::default(),
+        offsets: RefCell::default(),
     });
     let mut run = Run {
         cluster,
         ledger,
         rng,
+        directories,
         backups: Vec::new(),
         producers: Vec::new(),
         identities: BTreeSet::new(),
@@ -105,6 +115,9 @@ impl Run {
             self.stop()?;
             (self.cluster.recover_quorum(NODE)).or_else(|what| fail(PROGRESS, what))?;
             self.heal()?;
+        }
+        if self.rng.percent(50) {
+            self.work(u32::MAX - 1)?;
         }
         self.back_up()?;
         for round in 0..if is_standalone { 8 } else { 3 } {
@@ -151,6 +164,8 @@ impl Run {
             self.producers.extend(producer);
         }
         self.acknowledged += ByteCount::from(self.ledger.values.borrow().len() - before).0;
+        let caller = self.caller();
+        self.finish("an offset commit", client::commit_offsets(caller))?;
         self.audit()?;
         self.note_counters()
     }
@@ -186,7 +201,14 @@ impl Run {
         }
         self.cluster.trace("a backup is taken");
         let disks = self.cluster.nodes().map(|(_, it)| it.host.copy_disk());
-        self.backups.push(disks.collect());
+        let is_archive = self.rng.percent(60);
+        let disks = disks.map(|it| if is_archive { it.into_archive() } else { it });
+        let producers = self.producers.iter().filter(|it| it.is_transactional);
+        self.backups.push(Backup {
+            disks: disks.collect(),
+            is_archive,
+            producers: producers.cloned().collect(),
+        });
         self.heal()
     }
 
@@ -203,12 +225,13 @@ impl Run {
             "/"
         };
         (self.cluster).trace(&format!("{part} is restored from backup {number}"));
-        for ((_, broker), backup) in self.cluster.nodes().zip(&self.backups[number]) {
+        for ((_, broker), backup) in self.cluster.nodes().zip(&self.backups[number].disks) {
             let mut disk = broker.host.copy_disk();
             disk.replace_directory(Path::new(part), backup);
             broker.host.restore_disk(&disk);
         }
         self.ledger.topics.take();
+        self.ledger.offsets.take();
         if part != METADATA {
             self.ledger.values.take();
         }
@@ -216,13 +239,61 @@ impl Run {
         self.heal()?;
         let highest = self.epochs.last().copied().filter(|_| self.is_standalone());
         let is_old = |it: &LeaderEpoch| self.epochs.contains(it) || Some(*it) < highest;
-        match self.current_epochs().into_iter().find(is_old) {
-            Some(epoch) => fail(
-                UNIQUENESS,
-                format!("leader epoch {epoch} follows a restore"),
-            ),
-            None => Ok(()),
+        if let Some(epoch) = self.current_epochs().into_iter().find(is_old) {
+            let what = format!("leader epoch {epoch} follows a restore");
+            return fail(UNIQUENESS, what);
         }
+        let has_logs = match part {
+            METADATA => false,
+            SECOND_DIRECTORY => self.directories == Directories::Two,
+            _ => true,
+        };
+        if has_logs && self.backups[number].is_archive {
+            self.check_fencing(number)?;
+            self.check_lowered_offsets()?;
+        }
+        Ok(())
+    }
+
+    /// Lets the transactional producers continue, both as they are and as they were at the backup.
+    fn check_fencing(&mut self, backup: usize) -> Checked {
+        let running = self.producers.iter().filter(|it| it.is_transactional);
+        let all: Vec<_> = running
+            .chain(&self.backups[backup].producers)
+            .cloned()
+            .collect();
+        for producer in all {
+            let caller = self.caller();
+            if let Some(producer) = self.finish("a write", client::write(caller, producer))? {
+                return fail("fencing", format!("{producer:?} commits after a restore"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes new records, which may pass the offsets that were committed before the restore.
+    fn check_lowered_offsets(&mut self) -> Checked {
+        let caller = self.caller();
+        let mut producer = self.finish("a producer's start", client::start(caller, false))?;
+        for _ in 0..self.rng.between(2, 12) {
+            let (Some(writer), caller) = (producer, self.caller()) else {
+                break;
+            };
+            producer = self.finish("a write", client::write(caller, writer))?;
+        }
+        let offsets = self.fetch_offsets()?.unwrap_or_default();
+        for &(partition, offset) in self.ledger.values.borrow().keys() {
+            if offsets.get(&partition) > Some(&offset) {
+                let what = format!("{offsets:?} skips offset {offset} of partition {partition}");
+                return fail("offsets", what);
+            }
+        }
+        Ok(())
+    }
+
+    fn fetch_offsets(&mut self) -> Checked<Option<BTreeMap<i32, i64>>> {
+        let caller = self.caller();
+        self.finish("fetching the offsets", client::fetch_offsets(caller))
     }
 
     /// Garbles the last block of the metadata log, and maybe its copies. Returns whether the node
@@ -242,6 +313,7 @@ impl Run {
                 garble(host, Path::new(METADATA_TAIL), block * BLOCK_SIZE);
             }
             self.ledger.topics.take();
+            self.ledger.offsets.take();
             self.ledger.values.take();
         }
         self.cluster.start(NODE);
@@ -310,6 +382,15 @@ impl Run {
 
     fn audit(&mut self) -> Checked {
         let caller = self.caller();
-        self.finish("the audit", client::audit(caller))?
+        self.finish("the audit", client::audit(caller))??;
+        let committed = self.ledger.offsets.borrow().clone();
+        if committed.is_empty() {
+            return Ok(());
+        }
+        let found = self.fetch_offsets()?.unwrap_or_default();
+        if committed.iter().any(|(at, it)| found.get(at) != Some(it)) {
+            return fail("offsets", format!("{committed:?} has become {found:?}"));
+        }
+        Ok(())
     }
 }

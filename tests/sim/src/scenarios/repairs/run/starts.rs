@@ -23,8 +23,9 @@ const REBUILD: &str = "rebuild";
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 /// The files that a start can do without.
-const HINTS: [&str; 6] = [
+const HINTS: [&str; 7] = [
     "clean",
+    "origin",
     "stopped",
     "registered",
     "sole-leaders",
