@@ -16,7 +16,7 @@ const UNCHECKED: &[&str] = &[
 const EXCEPTIONS: &[(&str, usize, &str)] = &[
     (
         "admin/configs.rs",
-        7,
+        8,
         "they follow the check of the resource, or of the cluster",
     ),
     ("admin/log_dirs.rs", 3, "the permission is on the cluster"),

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use controller::Image;
-use controller::image::Configs;
+use controller::image::{Configs, MIN_INSYNC_REPLICAS};
 use types::mirror::SOURCE_KEY;
 
 use super::broker_keys;
@@ -16,6 +16,7 @@ use super::node::{self, NodeConfig};
 use super::remote_keys::{RATE_KEYS, find_rate};
 use super::runtime_keys;
 use super::security::{self, SecurityKey};
+use super::stored_defaults;
 use super::topic_keys::{self, TOPIC_KEYS};
 use super::unused_keys;
 
@@ -44,9 +45,17 @@ pub struct ConfigSynonym {
     pub source: ConfigSource,
 }
 
-/// Describes every config of a topic whose overrides are `set`.
-pub fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<ConfigEntry> {
-    describe_topic_keys(node, image, set, |_| true)
+const DEFAULT_REPLICAS: &str = "default.replication.factor";
+
+/// Describes every config of a topic whose overrides are `set`, and whose partitions have this many
+/// replicas.
+pub fn describe_topic(
+    node: &NodeConfig,
+    image: &Image,
+    set: &Configs,
+    replicas: usize,
+) -> Vec<ConfigEntry> {
+    describe_topic_keys(node, image, set, replicas, |_| true)
 }
 
 /// Describes only the wanted configs, which is much cheaper for a request that names every topic.
@@ -54,6 +63,7 @@ pub fn describe_topic_keys(
     node: &NodeConfig,
     image: &Image,
     set: &Configs,
+    replicas: usize,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Vec<ConfigEntry> {
     let describe = |row: &'static TopicKey| {
@@ -64,7 +74,7 @@ pub fn describe_topic_keys(
             let is_set = |synonym: &ConfigSynonym| synonym.source == ConfigSource::Topic;
             entry.synonyms.retain(is_set);
         }
-        entry
+        with_replicas(entry, image, replicas)
     };
     let is_mirror = set.get(SOURCE_KEY).is_some_and(|it| !it.is_empty());
     let rows = topic_keys::rows().filter(|row| row.name != SOURCE_KEY || is_mirror);
@@ -89,9 +99,29 @@ pub fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<Con
     let unused = unused_keys::of_brokers()
         .map(|row| dynamic_entry(row.key.name, &row.key, &layers(row, None, node, image)))
         .filter(|entry| entry.source != ConfigSource::Default);
-    let own = node::keys().map(describe);
+    let replicas = node.default_replication_factor;
+    let replicas = replicas.unwrap_or_else(|| image.default_replicas());
+    let own = node::keys().map(|key| with_replicas(describe(key), image, replicas));
     let entries = own.chain(at_runtime).chain(unused).chain(aliases);
     entries.chain(security_entries(node)).collect()
+}
+
+/// Fills in the built-in defaults that depend on the number of replicas.
+fn with_replicas(mut entry: ConfigEntry, image: &Image, replicas: usize) -> ConfigEntry {
+    let value = match &*entry.name {
+        MIN_INSYNC_REPLICAS => image.default_min_isr().with_replicas(replicas),
+        DEFAULT_REPLICAS => image.default_replicas(),
+        _ => return entry,
+    };
+    let source = ConfigSource::Default;
+    entry.synonyms.retain(|it| it.source != source);
+    entry.synonyms.push(ConfigSynonym {
+        name: entry.name.clone(),
+        value: value.to_string(),
+        source,
+    });
+    entry.value = entry.synonyms.first().map(|it| it.value.clone());
+    entry
 }
 
 /// Describes every security key, and every setting of one that has a prefix.
@@ -261,9 +291,12 @@ fn node_entry(key: &Key, node: &NodeConfig, image: &Image) -> ConfigEntry {
         name: key.name,
         value,
     };
-    let given = node
-        .shown(key.name)
-        .map(|value| layer(ConfigSource::File, value));
+    let given = if stored_defaults::is_stored(key.name) {
+        node.file_value(image, key.name)
+    } else {
+        node.shown(key.name)
+    };
+    let given = given.map(|value| layer(ConfigSource::File, value));
     let default = key.default.map(|value| layer(ConfigSource::Default, value));
     let layers: Vec<_> = given.into_iter().chain(default).collect();
     ConfigEntry {

@@ -20,7 +20,8 @@ pub enum ConfigSource {
     Broker = 2,
     /// Set at runtime for all brokers.
     AllBrokers = 3,
-    /// Set in the file, in the environment or with `--set`.
+    /// Set in the file, in the environment or with `--set`. For a key that the cluster stores, that
+    /// may be another node's file, or an earlier one.
     File = 4,
     Default = 5,
     /// The level of a logger.
@@ -47,8 +48,8 @@ pub(super) struct Layer<'a> {
 /// If `key` has no effect when set in `source`, returns the scopes in which it can be set instead.
 ///
 /// In a cluster, all leaders and the controller must agree on `min.insync.replicas`, so they read
-/// only the topic's value and the cluster-wide default. The file supplies the initial cluster-wide
-/// default.
+/// only the topic's value and the cluster-wide default. The controller derives that default from
+/// the files.
 pub(super) fn restriction(
     node: &NodeConfig,
     key: &str,
@@ -101,7 +102,11 @@ pub(super) fn layers<'a>(
             key.name,
             set(all_brokers, key.name),
         ),
-        layer(ConfigSource::File, key.name, node.given(key.name)),
+        layer(
+            ConfigSource::File,
+            key.name,
+            node.file_value(image, key.name),
+        ),
         layer(ConfigSource::Default, key.name, key.default),
     ]
     .into_iter()

@@ -46,6 +46,7 @@ mod server_properties;
 mod setting;
 mod share_keys;
 mod sources;
+mod stored_defaults;
 #[cfg(test)]
 mod tests;
 mod topic;

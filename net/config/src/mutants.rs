@@ -6,5 +6,7 @@ types::mutants! {
         /// `min.insync.replicas` is 1 after it is unset for all brokers, and the file's value is
         /// shown.
         MinIsrShownNotEnforced,
+        /// A node deletes by its own file, and not by the defaults that the cluster has stored.
+        OwnFileDeletes,
     }
 }

@@ -247,9 +247,11 @@ node_keys! {
     /// The default number of partitions for a new topic.
     num_partitions: usize = "num.partitions",
         Kind::Integer { min: 1, max: PARTITION_COUNT_MAX }, None, Some("1");
-    /// The default replication factor for a new topic.
-    default_replication_factor: usize = "default.replication.factor",
-        Kind::Integer { min: 1, max: REPLICAS_MAX }, None, Some("1");
+    /// The replication factor of a topic that is created without one. If not set, it is 3, or the
+    /// number of brokers if that is lower. Brokers that are down count, and so do the voters of a new
+    /// cluster that have not joined yet.
+    default_replication_factor: Option<usize> = "default.replication.factor",
+        Kind::Integer { min: 1, max: REPLICAS_MAX }, None, None;
     /// The maximum size of a request. The broker closes a connection that sends a larger one. This
     /// also limits the size of record batches, regardless of `max.message.bytes`.
     frame_size_max: ByteCount = "socket.request.max.bytes",
@@ -389,8 +391,9 @@ node_keys! {
     /// cluster of this many brokers, the controller adds the missing replicas.
     offsets_replication_factor: usize = "offsets.topic.replication.factor",
         Kind::Integer { min: 1, max: REPLICAS_MAX }, None, Some("3");
-    /// How long committed offsets are kept after their group becomes empty. For a topic that a
-    /// group with members no longer subscribes to, the time counts from the commit.
+    /// How long a committed offset is kept after its commit, and after the last member has stopped
+    /// subscribing to its topic. If not set, an offset also stays for the `retention.ms` of its
+    /// topic, and while the record at it exists, as long as the coordinator has room.
     offsets_retention_minutes: u32 = "offsets.retention.minutes",
         Kind::Integer { min: 1, max: COUNT_MAX }, Minutes, Some("10080");
     /// How often the broker checks for expired consumer group offsets.

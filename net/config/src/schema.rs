@@ -16,7 +16,7 @@ use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
 use super::{
     advice, broker_keys, dead_letters, group_keys, kafka_names, remote_keys, runtime_keys,
-    unused_keys,
+    stored_defaults, unused_keys,
 };
 
 /// The controller's view of the tables of keys.
@@ -112,11 +112,20 @@ impl ConfigSchema for Schema {
         super::topic::is_internal(topic)
     }
 
-    fn list_default(&self, kind: ResourceKind, name: &str) -> Option<&str> {
+    fn list_default<'a>(
+        &'a self,
+        image: &'a Image,
+        kind: ResourceKind,
+        name: &str,
+    ) -> Option<&'a str> {
         let key = find(kind, name)?;
         let is_list = matches!(key.kind, Kind::List(_) | Kind::Words | Kind::Replicas);
-        let default = self.node.given(key.name).or(key.default);
+        let default = self.node.file_value(image, key.name).or(key.default);
         default.filter(|_| is_list)
+    }
+
+    fn keeps_more<'a>(&self, key: &str, one: &'a str, other: &'a str) -> Option<&'a str> {
+        stored_defaults::keeps_more(key, one, other)
     }
 
     fn survives_power_loss(&self, image: &Image, topic: &Topic) -> bool {
@@ -230,24 +239,28 @@ mod tests {
 
     #[test]
     fn list_defaults_come_from_the_file() {
+        let image = Image::empty();
         let schema = schema();
         assert_eq!(
-            schema.list_default(ResourceKind::Topic, "cleanup.policy"),
+            schema.list_default(&image, ResourceKind::Topic, "cleanup.policy"),
             Some("delete")
         );
         assert_eq!(
-            schema.list_default(ResourceKind::Topic, "retention.ms"),
+            schema.list_default(&image, ResourceKind::Topic, "retention.ms"),
             None
         );
-        assert_eq!(schema.list_default(ResourceKind::Topic, "no.such"), None);
+        assert_eq!(
+            schema.list_default(&image, ResourceKind::Topic, "no.such"),
+            None
+        );
         let node = NodeConfig::parse("", &["log.cleanup.policy="]).unwrap();
         let schema = Schema::new(Arc::new(node));
         assert_eq!(
-            schema.list_default(ResourceKind::Topic, "cleanup.policy"),
+            schema.list_default(&image, ResourceKind::Topic, "cleanup.policy"),
             Some("")
         );
         assert_eq!(
-            schema.list_default(ResourceKind::Broker, "log.cleanup.policy"),
+            schema.list_default(&image, ResourceKind::Broker, "log.cleanup.policy"),
             Some("")
         );
     }

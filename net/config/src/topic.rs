@@ -43,7 +43,6 @@ pub struct TopicConfig {
     timestamp_type: TimestampType,
     timestamp_before_max_ms: u64,
     timestamp_after_max_ms: u64,
-    min_insync_replicas: usize,
     keys: Keys,
     allows_delete_records: bool,
     is_mirror: bool,
@@ -70,7 +69,7 @@ impl TopicConfig {
         let deletes = policies.contains(&"delete") && !is_internal && !is_mirror;
         let retained = |name| sources.unsigned(name).filter(|_| deletes);
         let compacts = policies.contains(&"compact");
-        let is_compacted = is_internal || (compacts && node.compaction_enabled);
+        let is_compacted = is_internal || (compacts && node.compacts(image));
         Self {
             retention_age: retained("retention.ms").map(Duration::from_millis),
             retention_size: retained("retention.bytes").map(ByteCount),
@@ -101,7 +100,6 @@ impl TopicConfig {
             },
             timestamp_before_max_ms: sources.milliseconds("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: sources.milliseconds("message.timestamp.after.max.ms"),
-            min_insync_replicas: sources.count("min.insync.replicas"),
             compaction: is_compacted.then(|| sources.compaction()),
             keys: if compacts {
                 Keys::Required
@@ -187,11 +185,6 @@ impl TopicConfig {
     /// Returns how far in the future a record's timestamp may be.
     pub fn timestamp_after_max_ms(&self) -> u64 {
         self.timestamp_after_max_ms
-    }
-
-    /// Returns the minimum ISR size for a write with `acks=all`.
-    pub fn min_insync_replicas(&self) -> usize {
-        self.min_insync_replicas
     }
 
     /// Returns whether every record must have a key.
@@ -315,11 +308,6 @@ impl Sources<'_> {
 
     fn bytes(&self, name: &str) -> ByteCount {
         ByteCount(self.milliseconds(name))
-    }
-
-    fn count(&self, name: &str) -> usize {
-        let count = usize::try_from(self.milliseconds(name));
-        count.expect("the key is a 32-bit number")
     }
 
     fn word(&self, name: &str) -> &'static str {

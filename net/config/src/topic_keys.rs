@@ -250,7 +250,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             unit: Unit::None,
             default: Some("1"),
             doc: "A write with `acks=all` is rejected while fewer replicas than this are in sync. \
-                  A value above the replication factor counts as the replication factor.",
+                  A value above the replication factor counts as the replication factor. If not \
+                  set, it is 2 for a partition with at least three replicas.",
         },
     },
     TopicKey {

@@ -299,6 +299,9 @@ impl Image {
         {
             entry.remove();
         }
+        if matches!(record.scope, ConfigScope::Broker(_)) {
+            self.note_reports();
+        }
     }
 
     fn change_group_configs(&mut self, record: &GroupConfigsChanged) {

@@ -73,6 +73,11 @@ impl Controller {
             Request::ChangeBroker { node, epoch, step } => {
                 decide::brokers::change(&context, (*node, *epoch), *step)
             }
+            Request::ReportDefaults {
+                node,
+                epoch,
+                defaults,
+            } => decide::defaults::report(&context, (*node, *epoch), defaults),
             Request::TakeOffline { node, epoch, logs } => {
                 decide::brokers::take_offline(&context, (*node, *epoch), logs)
             }
@@ -161,6 +166,7 @@ impl Controller {
 fn level_of(request: &Request) -> u16 {
     match request {
         Request::ChangeBroker { .. }
+        | Request::ReportDefaults { .. }
         | Request::TakeOffline { .. }
         | Request::UnregisterBroker(_)
         | Request::AlterPartitions { .. }

@@ -65,6 +65,11 @@ pub enum DecideError {
     /// There are too few registered brokers that are not drained, or none of them is active.
     #[error("the replication factor is {factor}, but only {brokers} broker(s) are available")]
     TooFewBrokers { factor: usize, brokers: usize },
+    /// The default replication factor needs a voter that has never registered.
+    #[error(
+        "node {node} of quorum.voters has not joined the cluster yet; start it, or give the topic a replication factor"
+    )]
+    VoterAwaited { node: NodeId },
     #[error(
         "with a manual replica assignment, the number of partitions and the replication factor must be -1"
     )]

@@ -14,8 +14,10 @@
 //! 7. `first_leader_epoch` never decreases and is at most [`FIRST_LEADER_EPOCH_MAX`].
 //! 8. Every user in `credentials` has a credential, and every group in `group_configs` a config.
 //! 9. Every tier belongs to an existing partition, and has the allocated ID of its topic's tier.
+//! 10. `have_all_reported` says whether there are brokers, and [`Image::has_reported`] holds for each.
 
 mod broker;
+pub(crate) mod defaults;
 mod effective_quota;
 mod partition;
 mod restore;
@@ -39,7 +41,8 @@ use crate::quota::{QuotaEntity, Quotas};
 use shared_map::SharedMap;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Run};
-pub use partition::{Partition, Reassignment, Replica, ReplicaState};
+pub use defaults::{STORED, SingleReplica, UNSET};
+pub use partition::{MinIsr, Partition, Reassignment, Replica, ReplicaState};
 pub use restore::Restore;
 pub use types::{BrokerEpoch, PartitionEpoch};
 
@@ -152,6 +155,7 @@ pub struct Image {
     pub(crate) brokers: BTreeMap<NodeId, Arc<Broker>>,
     pub(crate) broker_configs: BTreeMap<NodeId, Configs>,
     pub(crate) all_brokers_configs: Configs,
+    pub(crate) have_all_reported: bool,
     /// Quotas rarely change, so clones share the whole map.
     pub(crate) quotas: Arc<BTreeMap<QuotaEntity, Quotas>>,
     pub(crate) next_incarnation: u64,
@@ -280,16 +284,12 @@ impl Image {
         &self.all_brokers_configs
     }
 
-    /// Returns a topic's `min.insync.replicas`, falling back to the cluster-wide default. See
-    /// [`Partition::min_isr`] for the effective value of a partition.
-    ///
-    /// Configuration files and per-broker configs are ignored, because all leaders and the
-    /// controller must agree on the value.
-    pub fn min_insync_replicas(&self, topic: &Topic) -> usize {
-        let own = topic.configs.get(MIN_INSYNC_REPLICAS);
-        let value = own.or_else(|| self.all_brokers_configs.get(MIN_INSYNC_REPLICAS));
-        let number = value.and_then(|value| value.parse().ok());
-        number.unwrap_or(1).max(1)
+    /// Returns the brokers that may receive new replicas.
+    pub(crate) fn candidates(&self) -> impl Iterator<Item = (NodeId, &Broker)> {
+        let takes_any = mutants::is_on(Mutant::ControllerGetsReplicas);
+        self.brokers().filter(move |&(node, it)| {
+            !self.is_drained(node) && (takes_any || !it.is_dedicated_controller())
+        })
     }
 
     /// Returns whether a broker is excluded from automatic replica placement.

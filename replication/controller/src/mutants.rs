@@ -44,6 +44,14 @@ types::mutants! {
         RecreatedEpochsRestart,
         /// Leader epochs are not skipped after an election that may have undone changes.
         UndoneEpochsReused,
+        /// The file of the node with the lowest ID decides the stored defaults.
+        FirstFileWins,
+        /// A line that a file lacks stands for the built-in default, and not for the stored value.
+        MissingLineIsDefault,
+        /// The default replication factor counts only the brokers that are active.
+        AbsentBrokersIgnored,
+        /// `min.insync.replicas` is 1 unless it is set.
+        OneCopyCommits,
         /// Replicas are placed on dedicated controllers.
         ControllerGetsReplicas,
     }

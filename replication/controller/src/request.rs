@@ -14,7 +14,7 @@ use types::{Incarnation, NodeId, ProducerId, TopicId, TopicName, TopicPartition}
 use crate::acl::{Acl, AclFilter};
 use crate::credential::CredentialChange;
 use crate::error::DecideError;
-use crate::image::{BrokerEpoch, Partition};
+use crate::image::{BrokerEpoch, Configs, Partition};
 use crate::log_ends::LogEnds;
 use crate::quota::EntityParts;
 use crate::record::Record;
@@ -75,6 +75,12 @@ pub enum Request {
         /// The registration to change. The request fails if the broker has registered again.
         epoch: BrokerEpoch,
         step: BrokerStep,
+    },
+    /// Stores [`Registration::defaults`] later, if the metadata lacks them.
+    ReportDefaults {
+        node: NodeId,
+        epoch: BrokerEpoch,
+        defaults: Configs,
     },
     /// Marks the replicas in a failed data directory as offline until their broker registers again.
     TakeOffline {
@@ -160,6 +166,7 @@ pub enum Reply {
     AllocateProducerIds(ProducerIdBlock),
     RegisterBroker(BrokerEpoch),
     ChangeBroker,
+    ReportDefaults,
     TakeOffline,
     UnregisterBroker,
     /// The new state of each partition. If its leader is no longer the requesting broker, the

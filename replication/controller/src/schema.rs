@@ -37,7 +37,19 @@ pub trait ConfigSchema {
     }
 
     /// Returns the default of a comma-separated list config, or `None` if `name` is not a list.
-    fn list_default(&self, kind: ResourceKind, name: &str) -> Option<&str>;
+    fn list_default<'a>(
+        &'a self,
+        image: &'a Image,
+        kind: ResourceKind,
+        name: &str,
+    ) -> Option<&'a str>;
+
+    /// Returns a value of a node key that keeps all data that `one` or `other` keeps. Each of them
+    /// may be [`crate::image::UNSET`]. Returns `None` if the cluster does not store the key, or if a
+    /// value is invalid.
+    fn keeps_more<'a>(&self, _key: &str, _one: &'a str, _other: &'a str) -> Option<&'a str> {
+        None
+    }
 
     /// Returns whether a topic's acknowledged records survive a power failure of all replicas,
     /// according to this node's configuration. This is the fallback for replicas that do not report

@@ -11,11 +11,9 @@ use types::limits::{
 pub struct Settings {
     /// The partition count of a topic that is created without one.
     pub default_partitions: usize,
-    /// The replication factor of a topic that is created without one.
-    pub default_replicas: usize,
-    /// The `min.insync.replicas` from the configuration file. It replaces the cluster-wide value
-    /// when that is deleted.
-    pub default_min_insync_replicas: Option<usize>,
+    /// The replication factor of a topic that is created without one. `None` selects
+    /// [`crate::Image::default_replicas`].
+    pub default_replicas: Option<usize>,
     pub topics_max: usize,
     /// The maximum number of partitions across all topics.
     pub partitions_max: usize,
@@ -31,8 +29,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             default_partitions: 1,
-            default_replicas: 1,
-            default_min_insync_replicas: None,
+            default_replicas: Some(1),
             topics_max: CLUSTER_TOPICS_MAX,
             partitions_max: CLUSTER_PARTITIONS_MAX,
             replicas_max: CLUSTER_REPLICAS_MAX,

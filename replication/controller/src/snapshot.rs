@@ -324,6 +324,7 @@ impl TryFrom<ImageV4> for Image {
         for (node, stored) in stored.broker_configs {
             image.restore_broker_configs(NodeId(node), configs(stored)?)?;
         }
+        image.note_reports();
         let mut incarnations = Vec::new();
         for topic in stored.topics {
             image.restore_topic(topic, &mut incarnations)?;

@@ -7,7 +7,7 @@ use std::fmt::{self, Write};
 use wire::api::ApiKey;
 
 use self::Value::Number;
-use crate::cases::Case::{self, HiddenId, PastEnd, Served, UnknownId};
+use crate::cases::Case::{self, DefaultMinIsr, HiddenId, PastEnd, Served, UnknownId};
 use crate::tree::Tree;
 
 /// A relaxation of the comparison for one field.
@@ -178,6 +178,9 @@ allowed! {
     AlterShareGroupOffsets "responses.topic_id" When(HiddenId) "Kafka tells a user who may not describe a topic that it exists";
     DescribeShareGroupOffsets "groups.topics.partitions.start_offset" When(Served) "Kafka updates the start offset some time after the acknowledgements";
     DescribeShareGroupOffsets "groups.topics.partitions.lag" When(PastEnd) "Kafka's lag is negative if the start offset is past the end of the log";
+    CreateTopics "topics.configs.value" When(DefaultMinIsr) "a partition with three replicas commits a record only when two have it";
+    DescribeConfigs "results.configs.value" When(DefaultMinIsr) "a partition with three replicas commits a record only when two have it";
+    DescribeConfigs "results.configs.synonyms.value" When(DefaultMinIsr) "a partition with three replicas commits a record only when two have it";
 }
 
 /// Returns whether a rule allows Kafka to return `left` where riverrun returns `right`.

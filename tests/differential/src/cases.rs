@@ -5,6 +5,7 @@ use crate::tree::Tree;
 const UNKNOWN_SERVER_ERROR: i64 = -1;
 const TOPIC_AUTHORIZATION_FAILED: i64 = 29;
 const UNKNOWN_TOPIC_ID: i64 = 100;
+const DEFAULT_CONFIG: i64 = 5;
 
 /// A condition on a structure of Kafka's response and the same structure of riverrun's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub(crate) enum Case {
     Served,
     /// A partition of a DescribeShareGroupOffsets whose start offset is past the end of the log.
     PastEnd,
+    /// A config or a synonym with the built-in default of `min.insync.replicas`.
+    DefaultMinIsr,
 }
 
 impl Case {
@@ -42,6 +45,15 @@ impl Case {
                 let is_past = fields.is_some_and(|(start, lag)| lag < 0 && start + lag >= 0);
                 is_past && riverrun.int_at("lag") == Some(0)
             }
+            Self::DefaultMinIsr => {
+                let has = |config: &Tree, field, want: &str| matches!(config.at(field), Some(Tree::Text(text)) if text == want);
+                let source =
+                    (riverrun.int_at("config_source")).or_else(|| riverrun.int_at("source"));
+                has(riverrun, "name", "min.insync.replicas")
+                    && source == Some(DEFAULT_CONFIG)
+                    && has(kafka, "value", "1")
+                    && has(riverrun, "value", "2")
+            }
         }
     }
 
@@ -55,6 +67,9 @@ impl Case {
                 "equal, or lower in Kafka if a leader has served the group since its reset"
             }
             Self::PastEnd => "equal, or negative in Kafka and 0 in riverrun",
+            Self::DefaultMinIsr => {
+                "equal, or 1 in Kafka and 2 in riverrun for the default of `min.insync.replicas`"
+            }
         }
     }
 }
@@ -99,6 +114,17 @@ mod tests {
             Case::Served.fits([&body! { start_offset: kafka }, &riverrun])
         };
         assert!(fits(3, 0) && !fits(3, -1) && !fits(8, 0) && !fits(-1, 0));
+    }
+
+    #[test]
+    fn only_the_default_of_min_insync_replicas_may_be_higher() {
+        let fits = |name: &str, source: i8, value: &str| {
+            let side = |value: &str| body! { name: name, value: value, config_source: source };
+            Case::DefaultMinIsr.fits([&side("1"), &side(value)])
+        };
+        let name = "min.insync.replicas";
+        assert!(fits(name, 5, "2") && !fits(name, 1, "2") && !fits(name, 5, "3"));
+        assert!(!fits("segment.ms", 5, "2"));
     }
 
     #[test]

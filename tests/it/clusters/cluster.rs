@@ -224,6 +224,17 @@ fn a_single_node_grows_into_a_cluster_and_keeps_its_data() {
     alone.kill();
 
     nodes.start_all();
+    nodes.run_ok("topic create asked -r 1", b"");
+    let few = json!([{"kind": "few_replicas", "topic": "t", "replicas": 1, "wanted": 3,
+        "message": "t has a replication factor of 1, not 3: riverrun topic reassign t --replication 3"}]);
+    wait_for(
+        "the topic of the standalone node to be the only problem",
+        || {
+            let health = nodes.run("cluster health -o json", b"").stdout;
+            let health: serde_json::Value = serde_json::from_slice(&health).unwrap_or_default();
+            such_that(health, |it| it["problems"] == few)
+        },
+    );
     nodes.run_ok("topic reassign t --replication 3", b"");
     // The cluster is not healthy until the controller has replicated the offsets topic.
     nodes.await_health();

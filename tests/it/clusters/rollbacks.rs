@@ -256,7 +256,7 @@ fn health_names_dedicated_controllers_and_nodes_warn_about_settings_without_effe
     (2..=3).for_each(|id| spawn(&mut nodes, id, (3, 3), &[]));
     nodes.await_log(1, "no effect on a dedicated controller");
     let own = [
-        "min.insync.replicas=2",
+        "min.insync.replicas=1",
         "auto.leader.rebalance.enable=false",
         "features.auto.finalize=false",
     ];

@@ -8,7 +8,7 @@ use config::{
     ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_group,
     describe_logger, describe_topic, describe_topic_keys,
 };
-use controller::image::{Configs, Topic};
+use controller::image::{Configs, SingleReplica, Topic};
 use controller::request::ConfigResource;
 use serde_json::{Value, json};
 use server::{Clients, Request};
@@ -60,6 +60,10 @@ const STALE_MIRRORS_KEY: &str = "riverrun.stale.mirrors";
 
 /// Like [`VERSION_KEY`], for the shards of this broker that hold a topic's replicas.
 const SHARDS_KEY: &str = "riverrun.shards";
+
+/// Like [`VERSION_KEY`], for a topic that has one replica although nobody may have asked for that.
+/// The value is `grown` or `upgraded`, as in [`SingleReplica`].
+const SINGLE_REPLICA_KEY: &str = "riverrun.single.replica";
 
 /// Handles DescribeConfigs.
 pub(crate) async fn describe_configs(
@@ -131,7 +135,28 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         let owner = owner.cloned().unwrap_or_default();
         result.configs.push(read_only(OWNER, owner));
     }
+    if kind == RESOURCE_TOPIC
+        && keys
+            .into_iter()
+            .flatten()
+            .any(|key| key == SINGLE_REPLICA_KEY)
+    {
+        let cause = single_replica(context.shard, name);
+        (result.configs).extend(cause.map(|it| read_only(SINGLE_REPLICA_KEY, it.to_owned())));
+    }
     result
+}
+
+fn single_replica(shard: &Shard, topic: &str) -> Option<&'static str> {
+    let image = shard.image();
+    let cause = image.single_replica(image.topic_named(topic)?)?;
+    // Internal topics have their own replication factors, which the controller restores.
+    match (cause, shard.config.default_replication_factor) {
+        _ if config::is_internal(topic) => None,
+        (SingleReplica::Grown, None | Some(2..)) => Some("grown"),
+        (SingleReplica::Upgraded, None) => Some("upgraded"),
+        (SingleReplica::Grown | SingleReplica::Upgraded, Some(_)) => None,
+    }
 }
 
 /// Adds the [`LEADER_KEYS`] to the topics that name them, unless they were refused.
@@ -331,7 +356,13 @@ fn entries(
     };
     Ok(match resource {
         ConfigResource::Topic(name) => match image.topic_named(name.as_str()) {
-            Some(topic) => describe_topic_keys(&shard.config, &image, &topic.configs, is_wanted),
+            Some(topic) => describe_topic_keys(
+                &shard.config,
+                &image,
+                &topic.configs,
+                topic.replication_factor(),
+                is_wanted,
+            ),
             None => Vec::new(),
         },
         ConfigResource::Broker(_) => describe_broker(&shard.config, &image, shard.router.shards()),
@@ -373,8 +404,9 @@ fn config(entry: ConfigEntry, body: &Body) -> ConfigResult {
 pub(super) fn describe_created_topic(
     shard: &Shard,
     set: &Configs,
+    replicas: usize,
 ) -> Vec<create_topics::ConfigResult> {
-    describe_topic(&shard.config, &shard.image(), set)
+    describe_topic(&shard.config, &shard.image(), set, replicas)
         .into_iter()
         .map(|entry| create_topics::ConfigResult {
             name: entry.name.into_owned(),

@@ -20,8 +20,8 @@ use crate::api::{
     merge, on, op, outcome, refusal_text, repeated, respond,
 };
 use crate::controller::{
-    ControlError, ControllerClient, LevelError, check_level_in_reach, control_code, deadline,
-    decide_code, fresh_topic_id, mode, require_level,
+    CONTROLLER_WAIT, ControlError, ControllerClient, LevelError, check_level_in_reach,
+    control_code, deadline, decide_code, fresh_topic_id, mode, require_level,
 };
 use crate::shard::{Shard, log_event};
 
@@ -100,6 +100,12 @@ pub(super) async fn create(
     if shard.config.remote.is_enabled {
         admit_all(shard, controller, &TIERS, body.validate_only, &mut parsed).await;
     }
+    let takes_default = |it: &NewTopic| it.replication_factor == -1 && it.assignments.is_empty();
+    if shard.config.default_replication_factor.is_none()
+        && parsed.iter().flatten().any(takes_default)
+    {
+        Box::pin(await_voters(shard, deadline)).await;
+    }
     let mut mutations = mutations.filter(|_| !body.validate_only);
     if let Some(mutations) = &mut mutations {
         mutations
@@ -135,6 +141,18 @@ pub(super) async fn create(
         topics: distinct(topics, |topic| topic.name.clone()),
         ..Default::default()
     }
+}
+
+/// Waits until a new cluster has the brokers for the default replication factor. Half of the time is
+/// left, so that the client learns which voter is missing.
+async fn await_voters(shard: &Shard, deadline: Monotonic) {
+    let formed = async {
+        while shard.image().is_forming() {
+            shard.metadata_changed().await;
+        }
+    };
+    let patience = (deadline.since(runtime::now()) / 2).min(CONTROLLER_WAIT);
+    let _still_forming = runtime::timeout(patience, formed).await;
 }
 
 fn creation(shard: &Shard, image: &Image, new: &NewTopic) -> Mutation {
@@ -324,6 +342,7 @@ fn created(
             configs: Some(configs::describe_created_topic(
                 shard,
                 &set.into_iter().collect_map(),
+                created.replication_factor,
             )),
             ..Default::default()
         },

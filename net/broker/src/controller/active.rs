@@ -9,10 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use config::{NodeConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use controller::request::{
-    BrokerStep, ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Election, Mode,
-    Registration,
-};
+use controller::request::{BrokerStep, Election, Registration};
 use controller::{
     BrokerLeases, Heartbeat, HeartbeatReply, LogEnd, LogEnds, Reply, Request,
     raise_replication_factor,
@@ -48,8 +45,6 @@ const FAULT_EXPIRY: Duration = Duration::from_secs(2);
 /// The size limit of a fault's description, which every heartbeat response repeats.
 const FAULT_SIZE_MAX: usize = 8 * 1024;
 
-const MIN_ISR_KEY: &str = "min.insync.replicas";
-
 /// Performs the controller's duties while this node leads the quorum.
 pub(crate) struct ActiveController {
     controller: Rc<ControllerDriver>,
@@ -67,10 +62,6 @@ pub(crate) struct ActiveController {
     balanced_at: Cell<Monotonic>,
     /// The time of the last lease check.
     checked_at: Cell<Monotonic>,
-    /// The value of `min.insync.replicas` in this node's configuration, if set.
-    min_isr: Option<String>,
-    /// Whether the cluster-wide `min.insync.replicas` no longer needs to be committed.
-    has_min_isr: Cell<bool>,
     /// The target replication factor of each internal topic.
     internal_factors: [(&'static str, usize); 2],
     /// The reported log ends of leaderless partitions.
@@ -103,8 +94,6 @@ impl ActiveController {
                 .then_some(config.leader_balance_interval),
             balanced_at: Cell::new(runtime::now()),
             checked_at: Cell::new(runtime::now()),
-            min_isr: config.given(MIN_ISR_KEY).map(str::to_owned),
-            has_min_isr: Cell::new(false),
             internal_factors: [
                 (OFFSETS_TOPIC, config.offsets_replication_factor),
                 (TRANSACTIONS_TOPIC, config.transactions_replication_factor()),
@@ -131,42 +120,11 @@ impl ActiveController {
             *self.members.borrow_mut() = MemberTracker::default();
             self.balanced_at.set(runtime::now());
             self.fence_exited_brokers();
-            self.has_min_isr.set(self.min_isr.is_none());
             while self.controller.leads() {
                 self.run_checks().await;
             }
             *self.brokers.borrow_mut() = None;
         }
-    }
-
-    /// Commits the configured `min.insync.replicas` as the cluster-wide value, unless there already
-    /// is one. Partition leaders and the controller must use the same value.
-    pub(super) async fn commit_min_isr(&self) {
-        let Some(configured) = &self.min_isr else {
-            return;
-        };
-        if self.has_min_isr.get() {
-            return;
-        }
-        if self
-            .controller
-            .image()
-            .all_brokers_configs()
-            .contains_key(MIN_ISR_KEY)
-        {
-            self.has_min_isr.set(true);
-            return;
-        }
-        let set = ConfigOperation::Set(configured.clone());
-        let alteration = ConfigAlteration {
-            resource: ConfigResource::AllBrokers,
-            change: ConfigChanges::Edit(vec![(MIN_ISR_KEY.to_owned(), set)]),
-        };
-        let alter = Request::AlterConfigs {
-            resources: vec![alteration],
-            mode: Mode::Commit,
-        };
-        self.execute_internal(&alter).await;
     }
 
     /// Adds the replicas that an internal topic lacks because the cluster was smaller when it was
@@ -205,7 +163,6 @@ impl ActiveController {
         }
         self.avoid_broken_links().await;
         self.update_members();
-        self.commit_min_isr().await;
         for (name, replicas) in self.internal_factors {
             self.replicate_internal(name, replicas).await;
         }

@@ -61,7 +61,7 @@ pub(crate) fn control_code(error: &ControlError) -> ErrorCode {
 #[expect(clippy::too_many_lines, reason = "one table")]
 pub(crate) fn decide_code(error: &DecideError) -> ErrorCode {
     match error {
-        DecideError::NoBroker => ErrorCode::LeaderNotAvailable,
+        DecideError::NoBroker | DecideError::VoterAwaited { .. } => ErrorCode::LeaderNotAvailable,
         DecideError::BrokerNotRegistered { .. } => ErrorCode::BrokerIdNotRegistered,
         DecideError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
         DecideError::DuplicateBroker { .. } => ErrorCode::DuplicateBrokerRegistration,

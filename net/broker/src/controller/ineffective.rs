@@ -39,17 +39,32 @@ pub(crate) async fn warn_about_settings(shard: Rc<Shard>, is_voter: bool) {
             .all_brokers_configs()
             .get(MIN_INSYNC_REPLICAS)
             .cloned();
-        let effective = value.and_then(|it| it.parse().ok()).unwrap_or(1);
+        let default = || shard.image().default_min_isr().with_replicas(usize::MAX);
+        let effective = value.and_then(|it| it.parse().ok()).unwrap_or_else(default);
         if effective != reported && effective != configured {
             tracing::warn!(
                 configured,
                 effective,
                 "min.insync.replicas of the configuration file has no effect, because the cluster has one value for all \
-                 brokers: change it with `riverrun config set --brokers min.insync.replicas={configured}`"
+                 brokers: give every voter's file the same value, or run `riverrun config set --brokers \
+                 min.insync.replicas={configured}`"
             );
         }
         reported = effective;
         changed.await;
+    }
+}
+
+/// Warns about the stored defaults that differ from the file of a node that has just registered.
+pub(crate) fn warn_about_defaults(shard: &Shard) {
+    for (key, configured, effective) in shard.config.overruled_defaults(&shard.image()) {
+        tracing::warn!(
+            key,
+            configured,
+            effective,
+            "the cluster's stored value applies in place of the configuration file's, until every broker's file has a \
+             new value"
+        );
     }
 }
 

@@ -14,9 +14,10 @@ use types::{
     BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, ProducerId, TimestampMs, TopicPartition,
 };
 use wire::cluster::calls::{
-    AdvanceTiers, AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat,
-    HeartbeatResponse, LogEnd, NodeCall as _, Proposal, QueryLeader, ReadTimestamps, RecordOffset,
-    RegisterBroker, ReportLogEnds, Resign, ResignedPartition, TakeOffline, TierCommit,
+    AdvanceTiers, AllocateProducerIds, AlterPartitions, FileDefault, Forward, ForwardToLeader,
+    Heartbeat, HeartbeatResponse, LogEnd, NodeCall as _, Proposal, QueryLeader, ReadTimestamps,
+    RecordOffset, RegisterBroker, ReportLogEnds, Resign, ResignedPartition, TakeOffline,
+    TierCommit,
 };
 
 use super::driver::{CONTROLLER_WAIT, ControllerDriver};
@@ -66,6 +67,8 @@ pub(crate) struct BrokerLifecycle {
     service: Rc<NodeService>,
     controller: Rc<ControllerDriver>,
     epoch: Cell<Option<BrokerEpoch>>,
+    /// The defaults with which the broker has registered.
+    defaults: RefCell<Vec<FileDefault>>,
     health: BrokerHealth,
     /// The node that was last known to be the controller.
     last_controller: Cell<Option<NodeId>>,
@@ -100,6 +103,7 @@ impl BrokerLifecycle {
             service,
             controller,
             epoch: Cell::new(None),
+            defaults: RefCell::default(),
             health,
             last_controller: Cell::new(None),
             catching_up: Semaphore::new(1),
@@ -181,6 +185,7 @@ impl BrokerLifecycle {
     /// Fails with [`CallError::Refused`] if another process has this node ID or this release is too
     /// old.
     pub(crate) async fn register(&self, mut message: RegisterBroker) -> Result<(), CallError> {
+        self.defaults.replace(message.defaults.clone());
         let mut rejections = 0;
         loop {
             let current = {
@@ -224,6 +229,7 @@ impl BrokerLifecycle {
             wants_shutdown,
             clock: runtime::wall_clock().0,
             session_timeout_ms: i32::try_from(lease.as_millis()).unwrap_or(i32::MAX),
+            defaults: self.unreported_defaults(),
             ..Heartbeat::default()
         };
         self.health.complete(&mut heartbeat);
@@ -231,6 +237,15 @@ impl BrokerLifecycle {
         let response = self.call_leader(leader, &heartbeat).await?;
         self.health.on_response(response.clone());
         Ok(response)
+    }
+
+    /// Returns the registration's defaults unless the metadata has them. A controller of release
+    /// 0.8.0 ignores them.
+    fn unreported_defaults(&self) -> Vec<FileDefault> {
+        if self.controller.image().has_reported(self.node()) {
+            return Vec::new();
+        }
+        self.defaults.borrow().clone()
     }
 
     /// Sends heartbeats until [`Self::controlled_shutdown`] takes over. Registers again if the

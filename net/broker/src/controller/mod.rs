@@ -44,7 +44,7 @@ pub(crate) use error::{UNEXPECTED_REPLY, control_code, decide_code, refused};
 pub(crate) use features::update_features;
 pub(crate) use forwarding::{deadline, default_deadline, forward};
 pub(crate) use health::BrokerHealth;
-pub(crate) use ineffective::warn_about_settings;
+pub(crate) use ineffective::{warn_about_defaults, warn_about_settings};
 pub(crate) use join::{StartMode, discover_cluster, introduce};
 pub(crate) use levels::{LevelError, check_level_in_reach, require_level};
 pub(crate) use lifecycle::{BrokerLifecycle, offset_from_wire, offset_to_wire};

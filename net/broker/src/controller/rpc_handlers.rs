@@ -66,8 +66,6 @@ impl RpcHandler for calls::RegisterBroker {
         let request = Request::RegisterBroker(registration);
         match controller.execute(&request).await {
             Ok(Reply::RegisterBroker(BrokerEpoch(broker_epoch))) => {
-                // The first brokers of a cluster must not serve clients without it.
-                active.commit_min_isr().await;
                 let revision = controller.image().revision();
                 let revision = i64::try_from(revision).unwrap_or(i64::MAX);
                 Ok(calls::Registered {
@@ -125,9 +123,15 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
         newest_log: incarnation(message.newest_log),
         undone_epoch: LeaderEpoch::new(message.undone_epoch),
         standalone: None,
+        defaults: defaults(message.defaults),
+        voters: message.voters.into_iter().map(NodeId).collect(),
         level_max: u16::try_from(message.level_max).unwrap_or(0),
         ..Registration::new(node, run)
     }
+}
+
+fn defaults(reported: Vec<calls::FileDefault>) -> image::Configs {
+    (reported.into_iter().map(|it| (it.key, it.value))).collect_map()
 }
 
 impl RpcHandler for calls::Heartbeat {
@@ -151,6 +155,14 @@ impl RpcHandler for calls::Heartbeat {
         (active.peers.borrow_mut()).record(from, &self, runtime::now());
         let fault = self.faults.into_iter().next();
         let reply = active.on_heartbeat(heartbeat, fault).await?;
+        if !self.defaults.is_empty() {
+            let report = Request::ReportDefaults {
+                node: from,
+                epoch: BrokerEpoch(self.broker_epoch),
+                defaults: defaults(self.defaults),
+            };
+            Box::pin(execute(service, &report)).await?;
+        }
         Ok(calls::HeartbeatResponse {
             is_fenced: reply.is_fenced,
             should_shut_down: reply.should_shut_down,

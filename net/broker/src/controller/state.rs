@@ -3,9 +3,8 @@
 use std::cell::{Ref, RefCell};
 use std::sync::Arc;
 
-use config::mutants::{self, Mutant};
 use config::{NodeConfig, Schema};
-use controller::image::{Broker, LEVEL_TERM_IDS, MIN_INSYNC_REPLICAS};
+use controller::image::{Broker, LEVEL_TERM_IDS};
 use controller::{Controller, DecideError, Decision, Image, Record, Request, Settings};
 use quorum::Generations;
 use runtime::Watch;
@@ -207,16 +206,9 @@ pub(crate) fn stored_level(content: &LogContent) -> u16 {
 
 /// Creates the empty state machine to which the metadata log is applied.
 pub(crate) fn initial_metadata(config: &Arc<NodeConfig>) -> Metadata {
-    // A standalone node reads the value directly from its configuration.
-    let commits_min_isr =
-        !config.quorum_voters.is_empty() && !mutants::is_on(Mutant::MinIsrShownNotEnforced);
-    let min_isr = config
-        .given(MIN_INSYNC_REPLICAS)
-        .filter(|_| commits_min_isr);
     let settings = Settings {
         default_partitions: config.num_partitions,
         default_replicas: config.default_replication_factor,
-        default_min_insync_replicas: min_isr.and_then(|it| it.parse().ok()),
         ..Settings::default()
     };
     let schema = Box::new(Schema::new(Arc::clone(config)));

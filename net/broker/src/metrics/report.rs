@@ -246,7 +246,7 @@ pub(crate) struct PartitionReport {
 pub(crate) struct ReplicaCounts {
     pub(crate) count: usize,
     pub(crate) in_sync: usize,
-    /// The topic's `min.insync.replicas`.
+    /// The partition's effective `min.insync.replicas`.
     pub(crate) in_sync_min: usize,
     pub(crate) leader: Option<NodeId>,
     /// The preferred leader.

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicConfig, is_internal};
+use controller::image::STORED;
 use controller::record::ConfigScope;
 use controller::{Image, Record};
 use coordinator::{CatalogChange, TopicDeleted};
@@ -382,7 +383,7 @@ struct Touched {
     partitions: BTreeSet<TopicPartition>,
     /// Whether this node's broker configs have changed, which include the defaults of topics.
     defaults: bool,
-    /// Whether a broker was registered, unregistered, fenced or unfenced.
+    /// Whether a broker was registered, unregistered, fenced or unfenced, or has reported its defaults.
     brokers: bool,
 }
 
@@ -405,6 +406,10 @@ impl Touched {
             }
             Record::ConfigsChanged(changed) => match changed.scope {
                 ConfigScope::Topic(topic) => self.topics.extend([topic]),
+                // A node's report has no effect on topics, except on their default minimum ISR.
+                ConfigScope::Broker(_) if changed.changes.iter().all(|it| it.0.starts_with(STORED)) => {
+                    self.brokers = true;
+                }
                 ConfigScope::Broker(broker) => self.defaults |= broker == node,
                 ConfigScope::AllBrokers => self.defaults = true,
             },

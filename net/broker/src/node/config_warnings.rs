@@ -43,7 +43,13 @@ fn of_topic(shard: &Shard, id: TopicId) -> Vec<String> {
         return Vec::new();
     };
     let value = |name: &str| {
-        let mut found = describe_topic_keys(&shard.config, &image, &topic.configs, |it| it == name);
+        let mut found = describe_topic_keys(
+            &shard.config,
+            &image,
+            &topic.configs,
+            topic.replication_factor(),
+            |it| it == name,
+        );
         found.pop()?.value
     };
     (topic.configs.keys())

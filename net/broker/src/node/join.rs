@@ -391,7 +391,7 @@ impl Joined {
             stopped_runs: restored::stopped_runs(start.data).await,
             is_copy: is_older_copy || restored::has_copy(start.data).await,
             recent_logs: restored::recent_logs(&self.controller, start.data).await,
-            ..self.registration(shard.config.rack.clone(), &start)
+            ..self.registration(&shard.config, &start)
         };
         if is_older_copy {
             let image = self.controller.image();
@@ -526,7 +526,7 @@ impl Joined {
         is_same.then_some(before.epoch)
     }
 
-    fn registration(&self, rack: Option<String>, start: &BrokerStart<'_>) -> RegisterBroker {
+    fn registration(&self, config: &config::NodeConfig, start: &BrokerStart<'_>) -> RegisterBroker {
         let endpoint = |it: &Endpoint| calls::Endpoint {
             listener: it.listener.clone(),
             host: it.host.clone(),
@@ -560,7 +560,7 @@ impl Joined {
             run_generation: start.data.first().generation().cast_signed(),
             run_id: start.run_id,
             replaces: -1,
-            rack,
+            rack: config.rack.clone(),
             endpoints: self.addresses.advertised.iter().map(endpoint).collect(),
             // Other nodes connect to the first endpoint.
             internal_endpoints: iter::once(internal).chain(admin).collect(),
@@ -575,6 +575,10 @@ impl Joined {
             newest_log: start.newest_log.map_or(-1, |log| log.0.cast_signed()),
             undone_epoch: undone_epoch.map_or(-1, LeaderEpoch::get),
             level_max: i16::try_from(LEVEL_NEWEST).expect("levels are small"),
+            defaults: (config.defaults_to_store().into_iter())
+                .map(|(key, value)| calls::FileDefault { key, value })
+                .collect(),
+            voters: config.quorum_voters.iter().map(|it| it.node.0).collect(),
         }
     }
 }

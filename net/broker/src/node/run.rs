@@ -47,6 +47,7 @@ use super::{directories, endpoints, founding, mesh};
 use crate::causes::with_causes;
 use crate::controller::{
     ControllerDriver, LocalController, MessageQueue, QuorumDriver, initial_metadata,
+    warn_about_defaults,
 };
 use crate::http::{Admin, Console, Pages, Sources};
 use crate::mutants::{Mutant, is_on};
@@ -512,6 +513,7 @@ async fn register(
                 endpoints: plan.config.advertised.iter().map(endpoint).collect(),
                 internal_endpoints: admin.into_iter().collect(),
                 newest_log,
+                defaults: plan.config.defaults_to_store(),
                 standalone: standalone_start(shard, data, &conditions).await,
                 ..Registration::new(shard.node(), run)
             });
@@ -529,6 +531,7 @@ async fn register(
             Box::pin(watch_refetch_notes(shard, data)).await;
         }
     }
+    warn_about_defaults(shard);
     Ok(())
 }
 

@@ -379,13 +379,14 @@ impl Worker {
     fn report_partition(&self, partition: &Partition) -> PartitionReport {
         let image = self.shard.image();
         let id = partition.id();
-        let in_sync_min = self.shard.topic_config(id.topic);
-        let in_sync_min = in_sync_min.map_or(1, |config| config.min_insync_replicas());
+        let min_isr = image
+            .topic(id.topic)
+            .map(|it| image.min_insync_replicas(it));
         let entry = image.partition(id);
         let replicas = entry.map_or_else(ReplicaCounts::default, |entry| ReplicaCounts {
             count: entry.replicas.len(),
             in_sync: entry.isr().count(),
-            in_sync_min,
+            in_sync_min: min_isr.map_or(1, |it| entry.min_isr(it)),
             leader: entry.leader,
             preferred: entry.replicas.first().map(|replica| replica.node),
         });

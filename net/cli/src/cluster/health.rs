@@ -30,6 +30,15 @@ const FAULTS: &str = "riverrun.node.faults";
 /// The read-only config in which a riverrun broker lists the mirrors that are not up to date.
 pub(crate) const STALE_MIRRORS: &str = "riverrun.stale.mirrors";
 
+/// The read-only config in which a riverrun broker says why a topic has one replica, unless somebody
+/// has asked for that.
+const SINGLE_REPLICA: &str = "riverrun.single.replica";
+
+const DEFAULT_FACTOR: &str = "default.replication.factor";
+
+/// The number of topics that a warning names.
+const NAMED_TOPICS_MAX: usize = 10;
+
 /// A config key that only riverrun has, used to distinguish it from Kafka.
 const DURABILITY: &str = "durability";
 
@@ -52,6 +61,9 @@ pub(crate) struct Health {
     needs_upgrade: bool,
     /// Why the offsets topic cannot be created. That is no problem for a cluster without groups.
     groups_obstacle: Option<String>,
+    /// The topics with one replica from an earlier release. They may be meant so, and an upgrade waits
+    /// for a healthy cluster, so they are no problem.
+    single_replicas: Vec<String>,
     /// Whether the user may see the quorum and the log directories.
     may_describe: bool,
     /// Whether the user may see the brokers' configs.
@@ -248,6 +260,7 @@ impl Health {
         let described = permitted("min_in_sync", Permission::DescribeTopicConfigs);
         let readable = permitted("partition_faults", Permission::ReadTopic);
         let values = Admin::new(cluster).topics_config(&described, MIN_IN_SYNC)?;
+        self.check_single_replicas(cluster, broker, &described)?;
         // Skip topics that were deleted in the meantime.
         let wanted: BTreeMap<String, usize> = values
             .into_iter()
@@ -281,6 +294,53 @@ impl Health {
             }
         }
         Ok(())
+    }
+
+    /// Finds the topics that have one replica without having asked for that.
+    fn check_single_replicas(
+        &mut self,
+        cluster: &mut Cluster,
+        broker: &[Config],
+        topics: &[&str],
+    ) -> Result<(), Failure> {
+        let factor = broker.iter().find(|it| it.name == DEFAULT_FACTOR);
+        let factor: Option<usize> = factor.and_then(|it| it.value.as_ref()?.parse().ok());
+        let wanted = factor.map_or(0, |factor| factor.min(self.brokers));
+        let is_single = |name: &&str| {
+            let known = cluster.metadata().topics.get(*name);
+            wanted > 1
+                && known.is_some_and(|it| it.partitions.iter().any(|it| it.replicas.len() == 1))
+        };
+        let single: Vec<&str> = topics.iter().copied().filter(is_single).collect();
+        for (topic, cause) in Admin::new(cluster).topics_config(&single, SINGLE_REPLICA)? {
+            match cause.ok().flatten().as_deref() {
+                Some("grown") => self.problems.push(Problem::FewReplicas {
+                    topic,
+                    replicas: 1,
+                    wanted,
+                }),
+                Some(_) => self.single_replicas.push(topic),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn single_replicas_warning(&self) -> Option<String> {
+        let mut names: Vec<&str> = self.single_replicas.iter().map(String::as_str).collect();
+        if names.len() > NAMED_TOPICS_MAX {
+            names.truncate(NAMED_TOPICS_MAX);
+            names.push("...");
+        }
+        (!names.is_empty()).then(|| {
+            format!(
+                "warning: a lost disk loses records of {} with one replica ({}); run `riverrun topic \
+                 reassign TOPIC --replication {}`\n",
+                counted(self.single_replicas.len(), "topic"),
+                names.join(", "),
+                self.brokers.min(3),
+            )
+        })
     }
 
     /// Returns the faults of each faulty partition's replicas, with the leader's first.
@@ -342,7 +402,7 @@ impl Health {
         let wanted = factor.map_or(0, |factor| factor.min(self.brokers));
         if replicas < wanted {
             self.problems.push(Problem::FewReplicas {
-                topic: OFFSETS_TOPIC,
+                topic: OFFSETS_TOPIC.to_owned(),
                 replicas,
                 wanted,
             });
@@ -374,7 +434,12 @@ impl Health {
             .groups_obstacle
             .iter()
             .map(|it| line(&format!("note: {it}")));
-        let text = notes.chain(upgrade).chain(groups).chain([text]).collect();
+        let text = notes
+            .chain(upgrade)
+            .chain(self.single_replicas_warning())
+            .chain(groups)
+            .chain([text])
+            .collect();
         let problem = |problem: &Problem| {
             let mut document = problem.to_json();
             document["message"] = problem.to_string().into();
@@ -393,6 +458,9 @@ impl Health {
         });
         if let Some(reason) = &self.groups_obstacle {
             json["groups_unavailable"] = reason.as_str().into();
+        }
+        if !self.single_replicas.is_empty() {
+            json["single_replica_topics"] = self.single_replicas.clone().into();
         }
         for (check, permission) in &self.skipped {
             note_missing(&mut json, check, permission);

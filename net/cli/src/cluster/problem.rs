@@ -35,7 +35,7 @@ pub(crate) enum Problem {
     },
     /// A topic has too few replicas, because it was created when the cluster was smaller.
     FewReplicas {
-        topic: &'static str,
+        topic: String,
         replicas: usize,
         /// The replication factor that the topic would get now.
         wanted: usize,

@@ -82,7 +82,7 @@ fn values_are_accepted_or_rejected_as_in_kafka() {
 
 #[test]
 fn configs_are_described_as_in_kafka() {
-    let entries = describe_topic(&NodeConfig::default(), &Image::empty(), &Configs::new());
+    let entries = describe_topic(&NodeConfig::default(), &Image::empty(), &Configs::new(), 1);
     let rows = rows();
     for row in &rows {
         let entry = entries.iter().find(|entry| entry.name == row.name);

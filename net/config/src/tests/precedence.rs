@@ -92,7 +92,12 @@ impl Fixture {
     fn entry(&self, name: &str) -> ConfigEntry {
         let image = self.controller.image();
         let topic = image.topic_named(self.topic.as_str()).unwrap();
-        let entries = describe_topic(&self.node, image, &topic.configs);
+        let entries = describe_topic(
+            &self.node,
+            image,
+            &topic.configs,
+            topic.replication_factor(),
+        );
         entries
             .into_iter()
             .find(|entry| entry.name == name)
@@ -108,10 +113,11 @@ fn in_a_cluster_min_insync_replicas_is_shown_as_it_is_enforced() {
     let assert_is = |fixture: &Fixture, want: usize| {
         let image = fixture.controller.image();
         assert_eq!(
-            image.min_insync_replicas(image.topic_named("t").unwrap()),
+            image
+                .min_insync_replicas(image.topic_named("t").unwrap())
+                .with_replicas(1),
             want
         );
-        assert_eq!(fixture.effective().min_insync_replicas(), want);
         assert_eq!(fixture.entry(KEY).value, Some(want.to_string()));
     };
     // The per-broker value is left over from when the node ran standalone.
@@ -212,7 +218,6 @@ fn a_topic_without_configs_has_the_engines_defaults() {
         types::limits::BATCH_SIZE_MAX_DEFAULT
     );
     assert_eq!(config.compression(), None);
-    assert_eq!(config.min_insync_replicas(), 1);
     assert_eq!(config.timestamp_before_max_ms(), i64::MAX.unsigned_abs());
     assert_eq!(config.timestamp_after_max_ms(), 3_600_000);
 }
@@ -248,7 +253,7 @@ fn every_config_of_a_topic_reaches_its_field() {
     assert_eq!(config.timestamp_type(), TimestampType::LogAppendTime);
     assert_eq!(config.timestamp_before_max_ms(), 11);
     assert_eq!(config.timestamp_after_max_ms(), 12);
-    assert_eq!(config.min_insync_replicas(), 13);
+    assert_eq!(fixture.entry("min.insync.replicas").value.unwrap(), "13");
     assert_eq!(config.segment_jitter_max(), Duration::from_millis(14));
     assert_eq!(config.durability(), Durability::Os);
 }

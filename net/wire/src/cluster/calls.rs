@@ -246,8 +246,20 @@ message! {
         /// The highest leader epoch in the logs that undone changes to the metadata may have handed
         /// out, or -1 for none.
         pub undone_epoch: i32 [0+ tag 3] default (-1),
+        /// The keys of the node's file that the cluster stores.
+        pub defaults: Vec<FileDefault> [0+ tag 4],
+        /// The voters in the node's file.
+        pub voters: Vec<i32> [0+ tag 5],
         /// Whether a data directory is known to be a copy.
         pub is_copy: bool [0+ tag 7],
+    }
+}
+
+message! {
+    pub struct FileDefault {
+        pub key: String [0+],
+        /// `unset` if the file lacks the key.
+        pub value: String [0+],
     }
 }
 
@@ -290,6 +302,8 @@ message! {
         pub unreachable: Vec<i32> [0+ tag 4],
         /// The followers that this broker keeps out of an ISR for their latency.
         pub slow_peers: Vec<SlowPeer> [0+ tag 5],
+        /// Those of the registration, while the metadata lacks them.
+        pub defaults: Vec<FileDefault> [0+ tag 12],
     }
 }
 

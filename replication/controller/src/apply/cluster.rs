@@ -21,6 +21,7 @@ impl Image {
     pub(super) fn register(&mut self, node: NodeId, broker: &Arc<Broker>) {
         self.brokers.insert(node, Arc::clone(broker));
         self.next_broker_epoch += 1;
+        self.note_reports();
     }
 
     pub(super) fn check_broker(&self, node: NodeId, epoch: BrokerEpoch) -> Result<(), ApplyError> {
@@ -41,6 +42,7 @@ impl Image {
     pub(super) fn unregister(&mut self, node: NodeId) {
         self.brokers.remove(&node);
         self.broker_configs.remove(&node);
+        self.note_reports();
     }
 
     pub(super) fn check_partitions(&self, changes: &[PartitionChanged]) -> Result<(), ApplyError> {

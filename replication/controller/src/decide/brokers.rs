@@ -8,10 +8,11 @@ use types::limits::{
     BROKER_ENDPOINTS_MAX, BROKERS_MAX, CONFIG_VALUE_LENGTH_MAX, DATA_DIRS_MAX,
     PRODUCER_ID_BLOCK_LENGTH,
 };
-use types::{Incarnation, NodeId};
+use types::{Incarnation, NodeId, TimestampMs};
 
 use crate::decide::changes::Changes;
 use crate::decide::configs::check_broker;
+use crate::decide::defaults;
 use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::decide::rollback::{
     record_restore, skip_epoch, skip_incarnations, skip_standalone_epochs,
@@ -56,18 +57,7 @@ pub(crate) fn register(
     let level = draft.image().level();
     check_level(level, registration)?;
     let epoch = BrokerEpoch(image.next_broker_epoch);
-    let mut broker = Broker {
-        epoch,
-        registered_at: context.now,
-        run: registration.run,
-        rack: registration.rack.clone(),
-        endpoints: registration.endpoints.clone(),
-        internal_endpoints: registration.internal_endpoints.clone(),
-        directories: registration.directories.clone(),
-        level_max: registration.level_max,
-        is_fenced: registration.is_fenced,
-        is_shutting_down: false,
-    };
+    let mut broker = new_broker(registration, epoch, context.now);
     let is_new_role = !current.is_some_and(Broker::is_dedicated_controller);
     if broker.is_dedicated_controller() && is_new_role && level < LEVEL_DEDICATED_CONTROLLERS {
         let level = LEVEL_DEDICATED_CONTROLLERS;
@@ -107,7 +97,23 @@ pub(crate) fn register(
     if let Some(standalone) = standalone {
         skip_incarnations(&mut draft, standalone.random);
     }
+    defaults::register(context, &mut draft, registration);
     Ok(draft.finish(Mode::Commit, Reply::RegisterBroker(epoch)))
+}
+
+fn new_broker(registration: &Registration, epoch: BrokerEpoch, now: TimestampMs) -> Broker {
+    Broker {
+        epoch,
+        registered_at: now,
+        run: registration.run,
+        rack: registration.rack.clone(),
+        endpoints: registration.endpoints.clone(),
+        internal_endpoints: registration.internal_endpoints.clone(),
+        directories: registration.directories.clone(),
+        level_max: registration.level_max,
+        is_fenced: registration.is_fenced,
+        is_shutting_down: false,
+    }
 }
 
 /// Returns the incarnation after a broker's newest log, if the counter has not reached it.
@@ -329,6 +335,7 @@ pub(crate) fn unregister(context: &Context<'_>, node: NodeId) -> Result<Decision
     let mut records = changes.into_records();
     records.push(Record::BrokerUnregistered { node, epoch });
     draft.push_independent(records);
+    defaults::update(context, &mut draft);
     Ok(draft.finish(Mode::Commit, Reply::UnregisterBroker))
 }
 

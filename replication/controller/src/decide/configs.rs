@@ -13,7 +13,7 @@ use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::{mirrors, tiers};
 use crate::error::DecideError;
-use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS, Restore};
+use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS, Restore, STORED, UNSET};
 use crate::record::{ConfigScope, ConfigsChanged, GroupConfigsChanged, Record};
 use crate::request::{
     ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Decision, Mode, Reply,
@@ -25,6 +25,9 @@ const CONFIGURED_GROUPS_MAX: usize = 10_000;
 
 /// The maximum length of the ID of a group with configs, in bytes.
 const GROUP_ID_LENGTH_MAX: usize = 1_024;
+
+/// The stored keys whose built-in default is a rule, which no value expresses.
+const RULE_KEYS: [&str; 2] = [MIN_INSYNC_REPLICAS, "offsets.retention.minutes"];
 
 /// A config name and its new value. `None` restores the default.
 type Change = (String, Option<String>);
@@ -76,7 +79,7 @@ fn min_isr_scope(record: &ConfigsChanged) -> Option<ConfigScope> {
 
 /// Reconciles partitions after a change of `min.insync.replicas`. The ISR may already satisfy a
 /// lower minimum, in which case eligible replicas can miss records committed from now on.
-fn reconcile(draft: &mut Draft<'_>, scope: ConfigScope) {
+pub(super) fn reconcile(draft: &mut Draft<'_>, scope: ConfigScope) {
     let image = draft.image();
     let changes = match scope {
         ConfigScope::Topic(id) => Changes::of_topics(image, image.topic(id).into_iter()),
@@ -106,8 +109,10 @@ fn alter_one(
     }
     let resource = resource?;
     let mut changes = planned(context, &resource, &item.change)?;
+    // Clients do not see the stored defaults, and cannot change them by name.
+    changes.retain(|(name, _)| !name.starts_with(STORED));
     if item.resource == ConfigResource::AllBrokers {
-        restore_min_isr(context, &mut changes);
+        restore_defaults(context.image, &item.change, &mut changes);
     }
     if resource.kind == ResourceKind::Topic {
         mirrors::check_changes(resource.configs, &item.change, &mut changes)?;
@@ -135,11 +140,20 @@ fn push_changes(
     context: &Context<'_>,
     draft: &mut Draft<'_>,
     scope: ConfigScope,
-    mut changes: Vec<Change>,
+    changes: Vec<Change>,
 ) -> Result<(), DecideError> {
     for (name, _) in changes.iter().filter(|(_, value)| value.is_some()) {
         let checked = context.schema.check_scope(scope, name);
         checked.map_err(|refusal| refused(name, refusal))?;
+    }
+    push_configs(draft, scope, changes);
+    Ok(())
+}
+
+/// Adds the record of valid changes, if there are any, and those that follow from it.
+pub(super) fn push_configs(draft: &mut Draft<'_>, scope: ConfigScope, mut changes: Vec<Change>) {
+    if changes.is_empty() {
+        return;
     }
     changes.sort();
     let record = ConfigsChanged { scope, changes };
@@ -148,7 +162,6 @@ fn push_changes(
     if let Some(scope) = scope {
         reconcile(draft, scope);
     }
-    Ok(())
 }
 
 fn push_group_changes(
@@ -175,14 +188,27 @@ fn push_group_changes(
 }
 
 /// Replaces a deletion of the cluster-wide `min.insync.replicas` with the value from the
-/// configuration file. Leaders read only the metadata, so the same record must commit the default.
-fn restore_min_isr(context: &Context<'_>, changes: &mut [Change]) {
-    let default = context.settings.default_min_insync_replicas;
-    for (name, value) in changes {
-        if name == MIN_INSYNC_REPLICAS && value.is_none() {
-            *value = default.map(|count| count.to_string());
+/// configuration files. Leaders read only the metadata, so the same record must commit the default.
+///
+/// No file can ask for the default of a key in [`RULE_KEYS`]. Deleting such a key by name therefore
+/// also resets its stored value, if no file has the key.
+fn restore_defaults(image: &Image, requested: &ConfigChanges, changes: &mut Vec<Change>) {
+    let mut resets = Vec::new();
+    for (name, value) in changes.iter_mut().filter(|it| it.1.is_none()) {
+        let Some(stored) = image.stored_default(name).filter(|&it| it != UNSET) else {
+            continue;
+        };
+        let mut reported = (image.brokers()).flat_map(|(node, _)| image.reported_defaults(node));
+        if RULE_KEYS.contains(&name.as_str())
+            && matches!(requested, ConfigChanges::Edit(_))
+            && reported.all(|(key, given)| key != name.as_str() || given == UNSET)
+        {
+            resets.push((format!("{STORED}{name}"), Some(UNSET.to_owned())));
+        } else if name == MIN_INSYNC_REPLICAS {
+            *value = Some(stored.to_owned());
         }
     }
+    changes.extend(resets);
 }
 
 fn planned(
@@ -324,7 +350,7 @@ fn current_list<'a>(
     name: &str,
 ) -> Result<Vec<&'a str>, DecideError> {
     let schema = context.schema;
-    let Some(default) = schema.list_default(resource.kind, name) else {
+    let Some(default) = schema.list_default(context.image, resource.kind, name) else {
         let name = name.to_owned();
         return Err(DecideError::NotAList { name });
     };

@@ -7,6 +7,7 @@
 pub(crate) mod brokers;
 mod changes;
 pub(crate) mod configs;
+pub(crate) mod defaults;
 mod draft;
 pub(crate) mod elections;
 pub(crate) mod isr;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use types::NodeId;
 
 use crate::error::DecideError;
-use crate::image::{Broker, Image, Partition};
+use crate::image::{Image, Partition};
 
 /// The registered brokers that are not drained. Brokers and racks are identified by index.
 pub(crate) struct Placer {
@@ -53,7 +53,7 @@ impl Placer {
     pub(crate) fn new(image: &Image) -> Self {
         let mut racks = BTreeMap::new();
         let mut brokers = Vec::new();
-        for (node, broker) in candidates(image) {
+        for (node, broker) in image.candidates() {
             let (next, load) = (racks.len(), image.loads.of(node));
             brokers.push(Candidate {
                 node,
@@ -218,15 +218,6 @@ impl Group {
             *sum += common;
         }
     }
-}
-
-/// Returns the brokers that may receive new replicas.
-pub(crate) fn candidates(image: &Image) -> impl Iterator<Item = (NodeId, &Broker)> {
-    let brokers = image.brokers();
-    let takes_any = crate::mutants::is_on(crate::mutants::Mutant::ControllerGetsReplicas);
-    brokers.filter(move |&(node, it)| {
-        !image.is_drained(node) && (takes_any || !it.is_dedicated_controller())
-    })
 }
 
 /// Shifts leaderships along chains of partitions until no broker leads two more partitions than any

@@ -10,10 +10,10 @@ use crate::decide::changes::{Changes, new_replica};
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::elections::find;
 use crate::decide::placement::{check_capacity, check_replicas};
-use crate::decide::placer::{Placer, candidates};
+use crate::decide::placer::Placer;
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
-use crate::image::{Image, Partition, Reassignment, Replica, ReplicaState, Topic};
+use crate::image::{Image, MinIsr, Partition, Reassignment, Replica, ReplicaState, Topic};
 use crate::request::{Decision, Mode, PartitionName, ReplicaAssignment, Reply, Request};
 
 /// Returns a request that raises every partition of a topic to `factor` replicas, skipping those
@@ -23,7 +23,7 @@ pub fn raise_replication_factor(image: &Image, topic: &Topic, factor: usize) -> 
     let is_short = |it: &Partition| {
         it.replicas.len() < factor && it.leader.is_some() && !it.is_being_reassigned()
     };
-    let active = candidates(image).filter(|(_, broker)| broker.is_active());
+    let active = image.candidates().filter(|(_, broker)| broker.is_active());
     if !topic.partitions.iter().any(is_short) || active.count() < factor {
         return None;
     }
@@ -116,7 +116,7 @@ fn reconcile_without_loss(
     current: &Partition,
     change: Change<'_>,
     brokers: ActiveBrokers<'_>,
-    min_isr: usize,
+    min_isr: MinIsr,
 ) -> Result<Option<Partition>, DecideError> {
     let (factor, max) = (change.next.replicas.len(), BROKERS_MAX);
     if factor > max {

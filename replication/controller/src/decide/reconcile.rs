@@ -11,7 +11,7 @@
 
 use types::NodeId;
 
-use crate::image::{Broker, Image, Partition, Reassignment, Replica, ReplicaState};
+use crate::image::{Broker, Image, MinIsr, Partition, Reassignment, Replica, ReplicaState};
 use crate::mutants::{self, Mutant};
 use crate::request::LogCondition;
 
@@ -151,7 +151,7 @@ impl<'a> Change<'a> {
     pub(crate) fn reconcile(
         mut self,
         brokers: ActiveBrokers<'_>,
-        min_isr: usize,
+        min_isr: MinIsr,
     ) -> Option<Partition> {
         for replica in &mut self.next.replicas {
             if replica.state == ReplicaState::InSync && !brokers.can_lead(replica) {
@@ -222,7 +222,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    fn clear_eligible(&mut self, min_isr: usize) {
+    fn clear_eligible(&mut self, min_isr: MinIsr) {
         let is_enough = self.next.isr().count() >= self.next.min_isr(min_isr);
         if is_enough && !mutants::is_on(Mutant::EligibleForEver) {
             for replica in &mut self.next.replicas {

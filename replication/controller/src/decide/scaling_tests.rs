@@ -26,7 +26,7 @@ impl ConfigSchema for AnyConfig {
         Ok(())
     }
 
-    fn list_default(&self, _: ResourceKind, _: &str) -> Option<&str> {
+    fn list_default<'a>(&'a self, _: &'a Image, _: ResourceKind, _: &str) -> Option<&'a str> {
         None
     }
 

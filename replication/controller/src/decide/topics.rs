@@ -126,7 +126,7 @@ fn place(
     topic: &NewTopic,
 ) -> Result<Vec<Vec<NodeId>>, DecideError> {
     let factor = match topic.replication_factor {
-        -1 => context.settings.default_replicas,
+        -1 => default_replicas(context)?,
         factor => usize::try_from(factor)
             .ok()
             .filter(|&factor| factor > 0)
@@ -141,6 +141,19 @@ fn place(
     };
     let mut spread = placer.spread(&[]);
     placer.place(&mut spread, count, factor)
+}
+
+fn default_replicas(context: &Context<'_>) -> Result<usize, DecideError> {
+    let image = context.image;
+    match context.settings.default_replicas {
+        Some(factor) => Ok(factor),
+        None if image.is_forming() => {
+            let node = image.awaited_voters().next();
+            let node = node.expect("a forming cluster awaits a voter");
+            Err(DecideError::VoterAwaited { node })
+        }
+        None => Ok(image.default_replicas()),
+    }
 }
 
 /// Checks that `add` more partitions would exceed neither the limit of a topic with `have`

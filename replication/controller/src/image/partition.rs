@@ -3,6 +3,28 @@
 use types::limits::BROKERS_MAX;
 use types::{Incarnation, LeaderEpoch, NodeId, PartitionEpoch};
 
+/// The default replication factor in a cluster with enough brokers.
+pub(super) const DEFAULT_REPLICAS: usize = 3;
+
+/// A topic's `min.insync.replicas`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MinIsr {
+    Fixed(usize),
+    /// Two with at least three replicas. With fewer it is one, so that a broker can restart.
+    Default,
+}
+
+impl MinIsr {
+    /// Returns the value for a partition with this many replicas, which a fixed one may exceed.
+    pub fn with_replicas(self, replicas: usize) -> usize {
+        match self {
+            Self::Fixed(count) => count,
+            Self::Default if replicas >= DEFAULT_REPLICAS => 2,
+            Self::Default => 1,
+        }
+    }
+}
+
 /// The completeness of a replica's log, ordered from least to most complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplicaState {
@@ -134,10 +156,11 @@ impl Partition {
     /// Returns the ISR size required to commit records. This is the `configured` value of
     /// `min.insync.replicas`, capped at the replica count both before and after an ongoing
     /// reassignment.
-    pub fn min_isr(&self, configured: usize) -> usize {
+    pub fn min_isr(&self, configured: MinIsr) -> usize {
         let adding = self.reassigned(Reassignment::Adding).count();
         let removing = self.reassigned(Reassignment::Removing).count();
-        configured.min(self.replicas.len() - adding.max(removing))
+        let replicas = self.replicas.len() - adding.max(removing);
+        configured.with_replicas(replicas).min(replicas)
     }
 
     /// Returns whether the invariants hold.

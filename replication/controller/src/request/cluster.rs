@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Incarnation, LeaderEpoch, NodeId, TopicName, TopicPartition};
 
-use crate::image::{Broker, BrokerEpoch, DirectoryId, Endpoint, LEVEL_NEWEST, PartitionEpoch, Run};
+use crate::image::{
+    Broker, BrokerEpoch, Configs, DirectoryId, Endpoint, LEVEL_NEWEST, PartitionEpoch, Run,
+};
 use crate::log_ends::LogEnds;
 
 /// The registration request of a starting broker.
@@ -43,6 +45,11 @@ pub struct Registration {
     pub undone_epoch: Option<LeaderEpoch>,
     /// Set by a node that is not in a cluster, and so has nobody to reveal a restore to it.
     pub standalone: Option<Standalone>,
+    /// The keys of the node's file that the cluster stores, with [`crate::image::UNSET`] for a missing
+    /// line.
+    pub defaults: Configs,
+    /// The `quorum.voters` of the node's file.
+    pub voters: Vec<NodeId>,
     /// The highest metadata level that the broker supports.
     pub level_max: u16,
     /// Whether the broker starts fenced, until a heartbeat unfences it. A broker with a current
@@ -69,6 +76,8 @@ impl Registration {
             newest_log: None,
             undone_epoch: None,
             standalone: None,
+            defaults: Configs::new(),
+            voters: Vec::new(),
             level_max: LEVEL_NEWEST,
             is_fenced: false,
         }

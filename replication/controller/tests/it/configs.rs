@@ -254,27 +254,3 @@ fn deleting_a_topic_deletes_its_configs() {
     harness.create(topic(2, "a")).unwrap();
     assert_eq!(value(&harness, "retention.ms"), None);
 }
-
-#[test]
-fn deleting_the_cluster_min_insync_replicas_restores_the_configured_value() {
-    const KEY: &str = "min.insync.replicas";
-    let settings = controller::Settings {
-        default_min_insync_replicas: Some(2),
-        ..controller::Settings::default()
-    };
-    let unset = ConfigChanges::Edit(vec![(KEY.to_owned(), ConfigOperation::Delete)]);
-    for change in [unset, ConfigChanges::Replace(Vec::new())] {
-        let mut harness = Harness::with_brokers(settings, &[1, 2, 3]);
-        harness.create(topic(1, "t")).unwrap();
-        let three = ConfigOperation::Set("3".to_owned());
-        harness
-            .edit(ConfigResource::AllBrokers, KEY, three)
-            .unwrap();
-        harness.alter(ConfigResource::AllBrokers, change).unwrap();
-        let image = harness.image();
-        assert_eq!(
-            image.min_insync_replicas(image.topic_named("t").unwrap()),
-            2
-        );
-    }
-}

@@ -9,6 +9,7 @@
 mod brokers;
 mod cluster;
 mod configs;
+mod defaults;
 mod elections;
 mod epochs;
 mod golden;

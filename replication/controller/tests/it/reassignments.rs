@@ -1,6 +1,6 @@
 //! Tests for partition reassignment.
 
-use controller::image::Reassignment;
+use controller::image::{MinIsr, Reassignment};
 use controller::request::{
     LogCondition, NewTopic, PartitionName, ReplicaAssignment, TopicReference,
 };
@@ -200,9 +200,9 @@ fn targets_are_checked() {
 fn a_reassignment_does_not_stop_writes() {
     let mut harness = cluster(2, &[&[1]]);
     harness.set_min_isr(2);
-    assert_eq!(harness.partition(P0).min_isr(2), 1);
+    assert_eq!(harness.partition(P0).min_isr(MinIsr::Fixed(2)), 1);
     alter(&mut harness, Some(&[2])).unwrap();
-    assert_eq!(harness.partition(P0).min_isr(2), 1);
+    assert_eq!(harness.partition(P0).min_isr(MinIsr::Fixed(2)), 1);
     harness.set_isr(0, &[1, 2]);
     assert_eq!(harness.summary(0), "2@1 2i");
 }

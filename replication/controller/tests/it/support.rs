@@ -62,8 +62,15 @@ impl ConfigSchema for Schema {
         topic == "__consumer_offsets"
     }
 
-    fn list_default(&self, _: ResourceKind, name: &str) -> Option<&str> {
+    fn list_default<'a>(&'a self, _: &'a Image, _: ResourceKind, name: &str) -> Option<&'a str> {
         name.ends_with("cleanup.policy").then_some("delete")
+    }
+
+    /// The default of `min.insync.replicas` lies between 1 and 2, and that of any other key is 10.
+    fn keeps_more<'a>(&self, key: &str, one: &'a str, other: &'a str) -> Option<&'a str> {
+        let default = if key == "min.insync.replicas" { 3 } else { 20 };
+        let rank = |text: &&str| text.parse().map_or(default, |it: u32| 2 * it);
+        [one, other].into_iter().max_by_key(rank)
     }
 
     fn survives_power_loss(&self, _: &Image, topic: &Topic) -> bool {

@@ -72,10 +72,10 @@ fn no_file_deletes_a_record_without_a_flag() {
 /// Commands go to node 1, whose defaults delete nothing.
 fn start() -> Nodes {
     let mut nodes = Nodes::reserve("apply-pairs", 2);
-    for (id, retention, lag) in [(1, "-1", "365d"), (2, "1h", "0")] {
+    for id in [1, 2] {
         let settings = [
-            format!("log.retention.ms={retention}"),
-            format!("log.cleaner.min.compaction.lag.ms={lag}"),
+            "log.retention.ms=-1".to_owned(),
+            "log.cleaner.min.compaction.lag.ms=365d".to_owned(),
             "log.retention.check.interval.ms=200".to_owned(),
             "log.cleaner.backoff.ms=200".to_owned(),
             "broker.session.timeout.ms=30s".to_owned(),
@@ -85,6 +85,8 @@ fn start() -> Nodes {
     for id in [1, 2] {
         nodes.await_log(id, " ready");
     }
+    let own = "log.retention.ms=1h log.cleaner.min.compaction.lag.ms=0";
+    nodes.run_ok(&format!("config set --broker 2 {own}"), b"");
     nodes
 }
 

@@ -33,6 +33,7 @@ mod append_times;
 mod clock_jumps;
 mod dead_letters;
 mod deadlines;
+mod defaults;
 mod empty_starts;
 mod error_codes;
 mod first_batches;

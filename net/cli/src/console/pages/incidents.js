@@ -384,7 +384,7 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
       id: `factor ${it.topic}`,
       isWarning: true,
       title: `${it.topic} has ${plural(it.replicas, "replica")} instead of ${it.wanted}`,
-      risk: "Committed offsets survive fewer failures than configured.",
+      risk: "Its records survive fewer failures than configured.",
       steps: [["Add replicas", run(`topic reassign ${it.topic} --replication ${it.wanted}`)]],
     });
   }

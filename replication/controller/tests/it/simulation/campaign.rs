@@ -46,6 +46,10 @@ mod mutants {
     const CLUSTER_ONLY: &[Mutant] = &[
         Mutant::RecreatedEpochsRestart,
         Mutant::UndoneEpochsReused,
+        Mutant::FirstFileWins,
+        Mutant::MissingLineIsDefault,
+        Mutant::AbsentBrokersIgnored,
+        Mutant::OneCopyCommits,
         Mutant::ControllerGetsReplicas,
         Mutant::UnsyncedLogsSuffice,
         Mutant::NewDurabilityTrusted,

@@ -84,6 +84,20 @@ struct Run {
     shipped: Option<Shipped>,
 }
 
+/// In half of the runs, draws a node and a line that only its file has. The line would lose records
+/// if the cluster followed it.
+fn draw_odd_file(nodes: &[NodeId], rng: &Rng) -> Option<(NodeId, &'static str)> {
+    const LINES: [&str; 4] = [
+        "log.retention.ms=1",
+        "log.retention.bytes=1",
+        "log.cleanup.policy=compact",
+        "min.insync.replicas=1",
+    ];
+    // This draws from a copy, so that a seed keeps its other choices.
+    let mut rng = rng.clone().fork().fork().fork().fork().fork().fork();
+    (rng.percent(50)).then(|| (rng.pick(nodes), rng.pick(&LINES)))
+}
+
 /// Executes a cluster run.
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed);
@@ -91,6 +105,7 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let cluster = Rc::new(Cluster::with_seed(seed, count, &rng));
     let latency = cluster.draw_distances();
     let session_timeout = Duration::from_millis(500) + 30 * latency;
+    let odd_file = draw_odd_file(&cluster.ids(), &rng);
     for (node, broker) in cluster.nodes() {
         let mut settings = cluster.membership(node, &cluster.ids());
         settings.extend([
@@ -103,6 +118,10 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
                 group_timeout_ms(latency)
             ),
         ]);
+        if let Some((_, line)) = odd_file.filter(|it| it.0 == node) {
+            settings.push(line.to_owned());
+            settings.push("log.retention.check.interval.ms=200".to_owned());
+        }
         broker.configure(draw_config(Directories::One, &settings, &mut rng));
     }
     let mut run = Run {

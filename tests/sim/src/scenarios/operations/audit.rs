@@ -67,9 +67,11 @@ impl Run {
                 };
                 let enforced = || {
                     let image = shards[0].image();
+                    let topic = image.topic(topic.id)?;
+                    let min_isr = image.min_insync_replicas(topic);
                     Some((
                         image.revision(),
-                        image.min_insync_replicas(image.topic(topic.id)?),
+                        min_isr.with_replicas(topic.replication_factor()),
                     ))
                 };
                 let before = enforced();

@@ -676,7 +676,7 @@ fn a_tiered_value_gets_its_tombstone_although_the_next_leader_has_removed_both()
     run.create(1, &configs);
     let [first, second] = run.pair();
     run.kill(second);
-    run.configure_node(second, "log.cleaner.backoff.ms=50");
+    run.configure_node(second, Some(Duration::from_millis(50)));
     run.heal();
     run.write(4);
     let tombstone = run.send(0, 0, None).unwrap();

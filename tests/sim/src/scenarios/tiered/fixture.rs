@@ -94,14 +94,14 @@ impl Fixture {
             rng,
         };
         for node in fixture.cluster.ids() {
-            fixture.configure_node(node, "log.cleaner.enable=false");
+            fixture.configure_node(node, None);
             fixture.cluster.set_store(node, &fixture.bucket);
         }
         fixture.heal();
         fixture
     }
 
-    pub(super) fn configure_node(&self, node: NodeId, setting: &str) {
+    pub(super) fn configure_node(&self, node: NodeId, compaction_interval: Option<Duration>) {
         let own = self.cluster.membership_with_two_replicas(node);
         let mut settings = vec![
             "data.dir=/data",
@@ -109,10 +109,12 @@ impl Fixture {
             "remote.storage.url=file:///objects",
             "remote.log.manager.task.interval.ms=1000",
             "transaction.state.log.num.partitions=1",
-            setting,
         ];
         settings.extend(own.iter().map(String::as_str));
         let mut config = NodeConfig::parse("", &settings).unwrap();
+        // These bypass the file, because the cluster would agree on one `log.cleaner.enable`.
+        config.compaction_enabled = compaction_interval.is_some();
+        config.compaction_interval = compaction_interval.unwrap_or(config.compaction_interval);
         config.journal_size_max = ByteCount::mib(1);
         config.tail_memory_max = ByteCount::kib(256);
         config.disk_reserve = ByteCount::kib(256);

@@ -1,0 +1,168 @@
+//! Stores the defaults that delete data, so that no single node's file decides them.
+//!
+//! Each node reports the values in its file. Of these, the one that keeps the most applies, and a
+//! missing line stands for the value that has applied so far. A value that keeps less therefore
+//! takes effect only once every node has it.
+//!
+//! Until all nodes have reported, a missing line also stands for the built-in default. The first
+//! node to report would otherwise decide for the others.
+
+use std::collections::BTreeMap;
+
+use types::NodeId;
+use types::limits::{BROKERS_MAX, CONFIG_VALUE_LENGTH_MAX};
+
+use crate::decide::configs::{push_configs, reconcile};
+use crate::decide::draft::{Context, Draft, check_epoch};
+use crate::error::DecideError;
+use crate::image::defaults::{AWAITED_VOTERS, GROWN_AT, REPORTED_BY, UPGRADED_AT, all_stored, run_number};
+use crate::image::{BrokerEpoch, Configs, Image, MIN_INSYNC_REPLICAS, STORED, UNSET};
+use crate::mutants::{self, Mutant};
+use crate::record::ConfigScope;
+use crate::request::{Decision, Mode, Registration, Reply};
+
+/// Stored once every node of a cluster with topics has reported.
+const SETTLED: &str = "settled";
+
+/// Stored keys without their prefix, and their new values. `None` deletes one.
+type Changes = BTreeMap<String, Option<String>>;
+
+/// Stores the defaults of a node whose registration `draft` has.
+pub(crate) fn register(context: &Context<'_>, draft: &mut Draft<'_>, registration: &Registration) {
+    // Release 0.8.0 reports nothing, and takes the cluster back to its `min.insync.replicas`.
+    if registration.defaults.is_empty() {
+        if context.image.have_all_reported {
+            reconcile(draft, ConfigScope::AllBrokers);
+        }
+        return;
+    }
+    let before = context.image;
+    let after = draft.image();
+    let is_first = before.brokers().all(|(node, broker)| {
+        // A standalone node registers no directories.
+        node == registration.node && broker.directories.is_empty()
+    });
+    // A voter that has been taken out of the files is no longer awaited.
+    let awaited = registration.voters.iter().filter(|&&node| {
+        after.broker(node).is_none() && (is_first || before.awaited_voters().any(|it| it == node))
+    });
+    let awaited: Vec<String> = awaited.take(BROKERS_MAX).map(NodeId::to_string).collect();
+    let awaited = (!awaited.is_empty()).then(|| awaited.join(","));
+    let mut changes = Changes::from([(AWAITED_VOTERS.to_owned(), awaited)]);
+    if broker_count(before) == 1 && broker_count(after) == 2 {
+        let next = before.next_incarnation.to_string();
+        changes.insert(GROWN_AT.to_owned(), Some(next));
+    }
+    let report = (registration.node, &registration.defaults);
+    store(context, draft, report, changes);
+}
+
+/// Stores the defaults of a running node, which has registered with a controller that ignored them.
+pub(crate) fn report(
+    context: &Context<'_>,
+    (node, epoch): (NodeId, BrokerEpoch),
+    defaults: &Configs,
+) -> Result<Decision, DecideError> {
+    check_epoch(context.image, node, epoch)?;
+    let mut draft = Draft::new(context);
+    store(context, &mut draft, (node, defaults), Changes::new());
+    Ok(draft.finish(Mode::Commit, Reply::ReportDefaults))
+}
+
+/// Derives the values that apply again, after `draft` has removed a node.
+pub(crate) fn update(context: &Context<'_>, draft: &mut Draft<'_>) {
+    resolve(context, draft, Changes::new());
+}
+
+/// Stores a node's report, and then the values that apply together with `changes`.
+fn store(
+    context: &Context<'_>,
+    draft: &mut Draft<'_>,
+    (node, defaults): (NodeId, &Configs),
+    mut changes: Changes,
+) {
+    let before = context.image;
+    if all_stored(&before.all_brokers_configs).next().is_none() && broker_count(before) > 1 {
+        changes.insert(
+            UPGRADED_AT.to_owned(),
+            Some(before.next_incarnation.to_string()),
+        );
+    }
+    let earlier = before.reported_defaults(node);
+    let mut own = Changes::new();
+    own.extend(earlier.map(|(key, _)| (key.to_owned(), None)));
+    for (key, value) in defaults {
+        let is_known = context.schema.keeps_more(key, value, value).is_some();
+        if is_known && value.len() <= CONFIG_VALUE_LENGTH_MAX {
+            own.insert(key.clone(), Some(value.clone()));
+        }
+    }
+    // A standalone node has a single replica, and needs no record at each start.
+    let broker = draft.image().broker(node);
+    let run = broker.filter(|it| !it.directories.is_empty()).map(|it| it.run);
+    own.insert(REPORTED_BY.to_owned(), run.map(|it| run_number(it).to_string()));
+    let own = differences(before.broker_configs(node), own);
+    push_configs(draft, ConfigScope::Broker(node), own);
+    resolve(context, draft, changes);
+}
+
+fn resolve(context: &Context<'_>, draft: &mut Draft<'_>, mut changes: Changes) {
+    let is_settled = is_settled(context.image);
+    if is_settled {
+        changes.insert(SETTLED.to_owned(), Some(true.to_string()));
+    }
+    let image = draft.image();
+    let keeps_more = |key, one, other| (context.schema.keeps_more(key, one, other)).unwrap_or(one);
+    let mut values = BTreeMap::new();
+    for (key, value) in (image.brokers()).flat_map(|(node, _)| image.reported_defaults(node)) {
+        let present = image.stored_default(key).unwrap_or(UNSET);
+        let value = match value {
+            UNSET if mutants::is_on(Mutant::MissingLineIsDefault) => UNSET,
+            UNSET if is_settled => present,
+            UNSET => keeps_more(key, present, UNSET),
+            given => given,
+        };
+        let known = values.entry(key).or_insert(value);
+        if !mutants::is_on(Mutant::FirstFileWins) {
+            *known = keeps_more(key, known, value);
+        }
+    }
+    let min_isr = (values.get(MIN_INSYNC_REPLICAS)).and_then(|it| min_isr_change(image, it));
+    changes.extend((values.iter()).map(|(&key, &it)| (key.to_owned(), Some(it.to_owned()))));
+    let mut changes = differences(Some(&image.all_brokers_configs), changes);
+    changes.extend(min_isr);
+    push_configs(draft, ConfigScope::AllBrokers, changes);
+}
+
+fn is_settled(image: &Image) -> bool {
+    let has_reported = |(node, _)| image.reported_defaults(node).next().is_some();
+    image.stored_default(SETTLED).is_some()
+        || (image.topic_count() > 0
+            && image.awaited_voters().next().is_none()
+            && image.brokers().all(has_reported))
+}
+
+/// Leaders of every release read `min.insync.replicas` under its own name. That config follows the
+/// files, unless an operator has given it another value.
+fn min_isr_change(image: &Image, next: &str) -> Option<(String, Option<String>)> {
+    let enforced = image.all_brokers_configs.get(MIN_INSYNC_REPLICAS);
+    let enforced = enforced.map_or(UNSET, String::as_str);
+    let present = image.stored_default(MIN_INSYNC_REPLICAS).unwrap_or(UNSET);
+    let value = (next != UNSET).then(|| next.to_owned());
+    ((enforced == present || enforced == UNSET) && enforced != next)
+        .then(|| (MIN_INSYNC_REPLICAS.to_owned(), value))
+}
+
+/// Returns the changes that have an effect on `configs`, with their full names.
+fn differences(configs: Option<&Configs>, changes: Changes) -> Vec<(String, Option<String>)> {
+    let named = (changes.into_iter()).map(|(key, value)| (format!("{STORED}{key}"), value));
+    let differs = |(name, value): &(String, Option<String>)| {
+        configs.and_then(|it| it.get(name)) != value.as_ref()
+    };
+    named.filter(differs).collect()
+}
+
+fn broker_count(image: &Image) -> usize {
+    let brokers = image.brokers();
+    brokers.filter(|it| !it.1.is_dedicated_controller()).count()
+}
