@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use types::{Principal, TopicId, TopicName};
 
@@ -62,6 +63,17 @@ pub trait Catalog {
     /// Returns the user toward whose share a group counts if its creator is not known.
     fn owner(&self, _group: &GroupId) -> Principal {
         Principal::ANONYMOUS
+    }
+
+    /// Returns `offsets.retention.minutes` if it is set.
+    fn offsets_retention(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Returns the age up to which a topic keeps its records, which is [`Duration::MAX`] if it has no
+    /// such limit. Returns `None` if the topic does not exist.
+    fn record_retention(&self, _topic: &str) -> Option<Duration> {
+        None
     }
 
     /// Returns `defaults` with the group's own configs applied.

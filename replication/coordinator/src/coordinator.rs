@@ -3,6 +3,7 @@
 
 mod background;
 mod capacity;
+mod expiry;
 mod immediate;
 mod timeout;
 
@@ -16,6 +17,7 @@ use crate::consumer::Job;
 use crate::deleted::TopicsDeleted;
 use crate::error::{AppendFailure, GroupError};
 use crate::event::Event;
+use crate::expiry::RetentionPass;
 use crate::group::Group;
 use crate::mutants::{self, Mutant};
 use crate::owners::{Owners, Usage};
@@ -58,8 +60,7 @@ pub struct Coordinator<C = ()> {
     queues: GroupQueues,
     writes: VecDeque<InFlight>,
     next_append_id: u64,
-    /// The last group checked by the current retention pass, if one is in progress.
-    expired_to: Option<GroupId>,
+    retention: RetentionPass,
     /// The OffsetFetch requests that wait for open transactions.
     fetches: BTreeMap<(GroupId, RequestId), OffsetFetch>,
     handovers: Latencies,
@@ -124,7 +125,7 @@ impl Coordinator {
             queues: GroupQueues::default(),
             writes: VecDeque::new(),
             next_append_id: 0,
-            expired_to: None,
+            retention: RetentionPass::default(),
         }
     }
 }
@@ -145,7 +146,7 @@ impl<C: Catalog> Coordinator<C> {
             queues: self.queues,
             writes: self.writes,
             next_append_id: self.next_append_id,
-            expired_to: self.expired_to,
+            retention: self.retention,
             fetches: self.fetches,
             handovers: self.handovers,
             sweep: self.sweep,
@@ -320,6 +321,7 @@ impl<C: Catalog> Coordinator<C> {
         let (group, write) = self.take_write(now, append_id);
         let mut actions = Vec::new();
         let before = self.persistent.weight();
+        let is_commit = matches!(write.records.last(), Some(Record::Offset { .. }));
         for record in write.records {
             if let Some(producer) = write.producer {
                 self.persistent.apply_pending(producer.id, record);
@@ -335,6 +337,9 @@ impl<C: Catalog> Coordinator<C> {
         self.events.extend(write.events);
         self.convert_group(now, &group, &mut actions);
         self.reconcile_group(&group);
+        if !is_commit && let Some(group) = self.groups.get_mut(&group) {
+            group.note_subscriptions();
+        }
         match write.effect {
             Effect::None => {}
             Effect::Respond(replies) => actions.extend(replies.into_iter().map(reply)),
@@ -353,6 +358,7 @@ impl<C: Catalog> Coordinator<C> {
         actions.extend(write.reply.map(reply));
         self.queues.unlock(&group, write.lock_scope);
         self.run_queued(now, &group, &mut actions);
+        self.make_room(now, &mut actions);
         actions
     }
 
@@ -525,9 +531,7 @@ impl<C: Catalog> Coordinator<C> {
                 });
             }
             Task::Timer(key) => self.run_timer(now, group, key, actions),
-            Task::Expire => self.in_scope(now, group, actions, |scope| {
-                scope.expire_offsets();
-            }),
+            Task::Expire(expiry) => self.expire_group(now, group, expiry, actions),
             Task::TopicsDeleted(deleted) => {
                 self.in_scope(now, group, actions, |scope| {
                     scope.delete_topic_offsets(&deleted);

@@ -85,6 +85,8 @@ impl fmt::Display for Cause {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
     Expired,
+    /// They were kept beyond the retention time, and the coordinator needs the room.
+    Evicted,
     TopicDeleted,
 }
 

@@ -19,6 +19,14 @@ types::mutants! {
         GroupWithoutRecord,
         /// The offsets of a group with members expire.
         ActiveOffsetsExpire,
+        /// The age of an offset counts from its commit, also while its topic has a subscriber.
+        AgeCountsFromCommit,
+        /// An offset expires although its topic keeps records for longer.
+        TopicRetentionIgnored,
+        /// An offset expires although the record at it still exists.
+        UnreadRecordsIgnored,
+        /// Offsets that are kept beyond the retention time never make room for others.
+        OverdueOffsetsStay,
         /// A rebalance does not increment the generation.
         GenerationStays,
         /// A transaction's offset overwrites a plain commit that is later in the log.

@@ -15,6 +15,7 @@ use types::Monotonic;
 
 use crate::consumer::Plan;
 use crate::deleted::TopicsDeleted;
+use crate::expiry::Expiry;
 use crate::mutants::{self, Mutant};
 use crate::request::{
     ConsumerHeartbeat, OffsetFetch, Request, RequestId, ShareOpen, ShareStart, Stability,
@@ -44,7 +45,7 @@ pub(crate) enum Task {
     /// One of the group's timers fired.
     Timer(TimerKey),
     /// Delete expired offsets.
-    Expire,
+    Expire(Expiry),
     /// Delete the offsets of deleted topics.
     TopicsDeleted(TopicsDeleted),
     /// Adopt the result of a job.
@@ -56,14 +57,14 @@ impl Task {
         match self {
             Self::Request(_, request) => request.member(),
             Self::Timer(key) => key.member(),
-            Self::Expire | Self::TopicsDeleted(_) | Self::Planned(_) => None,
+            Self::Expire(_) | Self::TopicsDeleted(_) | Self::Planned(_) => None,
         }
     }
 
     fn instance(&self) -> Option<&InstanceId> {
         match self {
             Self::Request(_, request) => request.instance(),
-            Self::Timer(_) | Self::Expire | Self::TopicsDeleted(_) | Self::Planned(_) => None,
+            Self::Timer(_) | Self::Expire(_) | Self::TopicsDeleted(_) | Self::Planned(_) => None,
         }
     }
 
@@ -84,7 +85,7 @@ impl Task {
                     })
             ),
             Self::Timer(_) | Self::Planned(_) => false,
-            Self::Expire | Self::TopicsDeleted(_) => true,
+            Self::Expire(_) | Self::TopicsDeleted(_) => true,
         }
     }
 }

@@ -41,7 +41,7 @@ pub struct Settings {
     pub group_initial_rebalance_delay: Duration,
     /// `offset.metadata.max.bytes`. As in Kafka, the unit is actually UTF-16 code units.
     pub offset_metadata_max_bytes: usize,
-    /// `offsets.retention.minutes`: the time for which unused offsets are kept.
+    /// The least time for which unused offsets are kept, unless the catalog has a setting for it.
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval: Duration,

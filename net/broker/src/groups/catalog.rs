@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use config::{NodeConfig, group_timing};
+use config::{NodeConfig, TopicConfig, group_timing};
 use controller::Image;
 use controller::acl::{Operation, ResourceType};
 use coordinator::{Catalog, GroupId, GroupType, Subscriber, Timing, TopicShape};
@@ -80,6 +81,17 @@ impl<I: ImageSource> Catalog for ImageCatalog<I> {
     fn owner(&self, group: &GroupId) -> Principal {
         let image = self.image.get();
         (image.acls()).owner(Operation::Read, ResourceType::Group, group.as_str())
+    }
+
+    fn offsets_retention(&self) -> Option<Duration> {
+        self.config.offsets_retention(&self.image.get())
+    }
+
+    fn record_retention(&self, topic: &str) -> Option<Duration> {
+        let image = self.image.get();
+        let age =
+            TopicConfig::effective(&self.config, &image, image.topic_named(topic)?).retention_age();
+        Some(age.unwrap_or(Duration::MAX))
     }
 
     fn timing(&self, group: &GroupId, kind: GroupType, defaults: Timing) -> Timing {

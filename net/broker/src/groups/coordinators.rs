@@ -3,7 +3,6 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use config::{NodeConfig, consumer_settings};
 use coordinator::{
@@ -55,6 +54,7 @@ impl Coordinators {
             },
             settings: settings(&shard.config),
             replicas: Rc::clone(replicas),
+            controller: Rc::clone(controller),
             jobs: JobRunner::new(),
             logger: GroupLogger(Rc::clone(&shard.events)),
             deliveries,
@@ -176,7 +176,6 @@ async fn listed(driver: &Rc<Driver<Groups>>, list: &List) -> Result<Vec<Listed>,
 }
 
 fn settings(config: &NodeConfig) -> Settings {
-    let minutes = u64::from(config.offsets_retention_minutes);
     let defaults = Settings::default();
     Settings {
         group_max_size: config.group_size_max,
@@ -184,7 +183,6 @@ fn settings(config: &NodeConfig) -> Settings {
         group_max_session_timeout: config.group_session_max,
         group_initial_rebalance_delay: config.group_initial_delay,
         offset_metadata_max_bytes: config.offset_metadata_max,
-        offsets_retention: Duration::from_mins(minutes),
         offsets_retention_check_interval: config.offsets_retention_interval,
         groups_max: config.groups_max,
         offsets_max: config.group_offsets_max,

@@ -23,7 +23,7 @@ use config::OFFSETS_TOPIC;
 use coordinator::record::CommittedOffset;
 use coordinator::{
     Action, AppendFailure, AppendId, Catalog as _, CatalogChange, GroupError, GroupId, Job, Lease,
-    Now, Producer, RecordBytes, Request, RequestId, Response, Settings, TopicDeleted,
+    LogName, Now, Producer, RecordBytes, Request, RequestId, Response, Settings, TopicDeleted,
     TopicsDeleted,
 };
 use record::Invalid;
@@ -37,9 +37,11 @@ use super::delivery::Deliveries;
 use super::jobs::JobRunner;
 use super::lag::Committed;
 use super::load::{batch, load};
+use super::log_ranges::log_ranges;
 use super::logger::GroupLogger;
 use super::selection::Selection;
 use crate::causes::with_causes;
+use crate::controller::ControllerClient;
 use crate::coordinators::{Driver, Feature, State};
 use crate::partition::{Acks, AppendRejection, AppendedBatch};
 use crate::replication::{Replicas, still_leads};
@@ -64,6 +66,7 @@ pub(super) struct Shared {
     pub(super) catalog: ImageCatalog,
     pub(super) settings: Settings,
     pub(super) replicas: Rc<Replicas>,
+    pub(super) controller: Rc<ControllerClient>,
     pub(super) jobs: JobRunner,
     pub(super) logger: GroupLogger,
     pub(super) deliveries: Rc<Deliveries>,
@@ -150,6 +153,13 @@ impl Feature for Groups {
                 } => driver.reply(request_id, response),
             }
         }
+        if let Some(logs) = driver
+            .machine_mut()
+            .and_then(|mut it| it.take_wanted_logs())
+        {
+            let lookup = Box::pin(Rc::clone(driver).look_up(logs));
+            driver.tasks.spawn(Queue::Background, lookup);
+        }
         for job in jobs {
             let running = Box::pin(Rc::clone(driver).run_job(job));
             (driver.tasks).spawn(Queue::Latency, Payer::current().scope(running));
@@ -193,6 +203,15 @@ impl Driver<Groups> {
             self.step(|coordinator, now| coordinator.request_as(now, user, request_id, request));
         }
         Ok(receiver)
+    }
+
+    /// Tells the coordinator which records exist, so that it can let offsets expire.
+    async fn look_up(self: Rc<Self>, logs: BTreeSet<LogName>) {
+        let ranges = log_ranges(&self.shard, &self.feature.shared.controller, logs).await;
+        self.step(|coordinator, now| {
+            coordinator.logs_found(now, ranges);
+            Vec::new()
+        });
     }
 
     fn reply(&self, request_id: RequestId, response: Response) {

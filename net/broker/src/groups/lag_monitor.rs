@@ -13,20 +13,16 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use std::time::Duration;
 
-use types::{
-    CollectMap, Monotonic, NodeId, Offset, OffsetRange, PartitionIndex, TimestampMs, TopicPartition,
-};
-use wire::Message as _;
-use wire::api::ApiKey;
-use wire::messages::list_offsets::{self, EARLIEST, LATEST};
+use types::{Monotonic, NodeId, OffsetRange, TimestampMs, TopicPartition};
+use wire::messages::list_offsets::{EARLIEST, LATEST};
 
 use super::coordinators::Coordinators;
 use super::lag::{Committed, GroupLag, RemoteLog, lags};
+use super::log_ranges::{by_leader, high_watermarks, offsets};
 use super::routing::committed;
-use crate::api::{Caller, execute_all};
 use crate::controller::{BrokerLifecycle, ControllerClient};
 use crate::metrics::{ROWS_PER_YIELD, ShardReport, each_partition};
-use crate::partition::{Isolation, PartitionOffset, PartitionOp, PartitionOpResult};
+use crate::partition::PartitionOffset;
 use crate::shard::{Shard, timestamps_of_all};
 
 /// The limit on timestamp lookups per scrape.
@@ -219,12 +215,6 @@ impl Timestamps {
     }
 }
 
-/// The ListOffsets version sent to leaders. Every release with clustering supports it.
-const LIST_OFFSETS_VERSION: i16 = 7;
-
-/// The partitions to request from one leader, by topic.
-type PartitionsByTopic = BTreeMap<String, Vec<i32>>;
-
 /// Fetches the offset ranges of consumed partitions that have no local replica. Skips partitions
 /// whose leader does not respond.
 async fn remote_logs(
@@ -282,32 +272,6 @@ async fn remote_logs(
     logs
 }
 
-/// Returns the high watermarks of partitions, which come with the names of their topics. Skips
-/// partitions whose leader does not respond.
-pub(crate) async fn high_watermarks(
-    shard: &Rc<Shard>,
-    controller: &ControllerClient,
-    partitions: BTreeMap<TopicPartition, &str>,
-) -> BTreeMap<(String, PartitionIndex), Offset> {
-    let named = partitions.iter().map(|(id, topic)| (*topic, id.partition));
-    let remote = by_leader(shard, named);
-    let found = controller.on_shard_zero(move |_, local| async move {
-        let broker = local.lifecycle()?;
-        let calls = (remote.iter()).map(|(leader, it)| offsets(&broker, *leader, it, LATEST));
-        Some(runtime::join_all(calls.collect()).await)
-    });
-    let found = found.await.ok().flatten().unwrap_or_default();
-    let mut ends = found.into_iter().flatten().collect_map();
-    let op = PartitionOp::End(Isolation::ReadUncommitted);
-    let planned = partitions.keys().map(|&id| Ok((id, op))).collect();
-    for ((id, topic), result) in partitions.iter().zip(execute_all(shard, planned).await) {
-        if let Ok(PartitionOpResult::Offset { offset, .. }) = result {
-            ends.insert(((*topic).to_owned(), id.partition), offset);
-        }
-    }
-    ends
-}
-
 /// Requests the timestamp of the first record at or after each position from its leader. Skips
 /// positions whose leader does not respond by the deadline.
 async fn remote_timestamps(
@@ -345,81 +309,11 @@ fn positions_by_leader(
     leaders
 }
 
-fn by_leader<'a>(
-    shard: &Shard,
-    positions: impl IntoIterator<Item = (&'a str, PartitionIndex)>,
-) -> BTreeMap<NodeId, PartitionsByTopic> {
-    let image = shard.image();
-    let mut leaders: BTreeMap<NodeId, PartitionsByTopic> = BTreeMap::new();
-    for (topic, partition) in positions {
-        let entry = image
-            .topic_named(topic)
-            .and_then(|it| it.partition(partition));
-        if let Some(leader) = entry
-            .and_then(|it| it.leader)
-            .filter(|it| *it != shard.node())
-        {
-            let topics = leaders.entry(leader).or_default();
-            topics
-                .entry(topic.to_owned())
-                .or_default()
-                .push(partition.get());
-        }
-    }
-    leaders
-}
-
-/// Requests the earliest or the latest offset of each partition from a leader.
-async fn offsets(
-    broker: &BrokerLifecycle,
-    leader: NodeId,
-    requested: &PartitionsByTopic,
-    end: i64,
-) -> BTreeMap<(String, PartitionIndex), Offset> {
-    let partition = |&partition_index: &i32| list_offsets::Partition {
-        partition_index,
-        timestamp: end,
-        ..Default::default()
-    };
-    let topics = requested
-        .iter()
-        .map(|(name, partitions)| list_offsets::Topic {
-            name: name.clone(),
-            partitions: partitions.iter().map(partition).collect(),
-        });
-    let request = list_offsets::Request {
-        replica_id: -1,
-        topics: topics.collect(),
-        ..Default::default()
-    };
-    let Ok(body) = request.encode(LIST_OFFSETS_VERSION) else {
-        return BTreeMap::new();
-    };
-    let (key, body) = (ApiKey::ListOffsets, body.into_bytes());
-    let request = Caller::NODE.forward(key, LIST_OFFSETS_VERSION, "metrics", body);
-    let result = broker.forward_to_leader(leader, request).await.ok();
-    let response =
-        result.and_then(|body| list_offsets::Response::decode(&body, LIST_OFFSETS_VERSION).ok());
-    let topics = response.into_iter().flat_map(|response| response.topics);
-    let found = topics.flat_map(|topic| {
-        let name = topic.name;
-        let partitions = topic.partitions.into_iter();
-        partitions.filter_map(move |it| {
-            let offset = Offset::new(it.offset).filter(|_| it.error_code == 0)?;
-            Some((
-                (name.clone(), PartitionIndex::new(it.partition_index)?),
-                offset,
-            ))
-        })
-    });
-    found.collect_map()
-}
-
 #[cfg(test)]
 mod tests {
 
     use runtime::sim::Simulation;
-    use types::TopicId;
+    use types::{Offset, PartitionIndex, TopicId};
 
     use super::*;
 

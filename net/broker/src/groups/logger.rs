@@ -79,6 +79,7 @@ impl GroupLogger {
             partitions,
             reason = match reason {
                 Removal::Expired => "they have expired after offsets.retention.minutes",
+                Removal::Evicted => "they were the oldest unused ones, and groups.max or group.offsets.max is almost reached",
                 Removal::TopicDeleted => "their topic was deleted",
             }
         });

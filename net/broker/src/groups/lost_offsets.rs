@@ -18,7 +18,7 @@ use wire::Message as _;
 use wire::api::ApiKey;
 use wire::messages::offset_for_leader_epoch as message;
 
-use super::lag_monitor::high_watermarks;
+use super::log_ranges::high_watermarks;
 use crate::api::{Caller, execute_all};
 use crate::controller::ControllerClient;
 use crate::mutants::{Mutant, is_on};

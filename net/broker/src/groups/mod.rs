@@ -20,6 +20,7 @@ mod jobs;
 mod lag;
 mod lag_monitor;
 mod load;
+mod log_ranges;
 mod logger;
 mod lost_offsets;
 mod membership;
@@ -38,7 +39,8 @@ pub(crate) use coordinators::Coordinators;
 pub(crate) use error::group_code;
 pub(crate) use find_coordinator::find_coordinator;
 pub(crate) use lag::GroupLag;
-pub(crate) use lag_monitor::{LagMonitor, high_watermarks};
+pub(crate) use lag_monitor::LagMonitor;
+pub(crate) use log_ranges::high_watermarks;
 pub(crate) use membership::{heartbeat, join_group, leave_group, sync_group};
 #[cfg(test)]
 pub(crate) use metrics::GROUP_METRICS;

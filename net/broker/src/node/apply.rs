@@ -407,7 +407,9 @@ impl Touched {
             Record::ConfigsChanged(changed) => match changed.scope {
                 ConfigScope::Topic(topic) => self.topics.extend([topic]),
                 // A node's report has no effect on topics, except on their default minimum ISR.
-                ConfigScope::Broker(_) if changed.changes.iter().all(|it| it.0.starts_with(STORED)) => {
+                ConfigScope::Broker(_)
+                    if changed.changes.iter().all(|it| it.0.starts_with(STORED)) =>
+                {
                     self.brokers = true;
                 }
                 ConfigScope::Broker(broker) => self.defaults |= broker == node,

@@ -13,7 +13,9 @@ use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::{mirrors, tiers};
 use crate::error::DecideError;
-use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS, Restore, STORED, UNSET};
+use crate::image::{
+    Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS, Restore, STORED, UNSET,
+};
 use crate::record::{ConfigScope, ConfigsChanged, GroupConfigsChanged, Record};
 use crate::request::{
     ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Decision, Mode, Reply,

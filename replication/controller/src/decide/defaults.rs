@@ -15,7 +15,9 @@ use types::limits::{BROKERS_MAX, CONFIG_VALUE_LENGTH_MAX};
 use crate::decide::configs::{push_configs, reconcile};
 use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::error::DecideError;
-use crate::image::defaults::{AWAITED_VOTERS, GROWN_AT, REPORTED_BY, UPGRADED_AT, all_stored, run_number};
+use crate::image::defaults::{
+    AWAITED_VOTERS, GROWN_AT, REPORTED_BY, UPGRADED_AT, all_stored, run_number,
+};
 use crate::image::{BrokerEpoch, Configs, Image, MIN_INSYNC_REPLICAS, STORED, UNSET};
 use crate::mutants::{self, Mutant};
 use crate::record::ConfigScope;
@@ -99,8 +101,13 @@ fn store(
     }
     // A standalone node has a single replica, and needs no record at each start.
     let broker = draft.image().broker(node);
-    let run = broker.filter(|it| !it.directories.is_empty()).map(|it| it.run);
-    own.insert(REPORTED_BY.to_owned(), run.map(|it| run_number(it).to_string()));
+    let run = broker
+        .filter(|it| !it.directories.is_empty())
+        .map(|it| it.run);
+    own.insert(
+        REPORTED_BY.to_owned(),
+        run.map(|it| run_number(it).to_string()),
+    );
     let own = differences(before.broker_configs(node), own);
     push_configs(draft, ConfigScope::Broker(node), own);
     resolve(context, draft, changes);

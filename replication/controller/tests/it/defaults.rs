@@ -1,9 +1,7 @@
 //! The defaults that the controller stores from the nodes' files, and the default replica counts.
 
 use controller::image::{Configs, DirectoryId, MinIsr, SingleReplica, UNSET};
-use controller::request::{
-    ConfigChanges, ConfigOperation, ConfigResource, NewTopic, Registration,
-};
+use controller::request::{ConfigChanges, ConfigOperation, ConfigResource, NewTopic, Registration};
 use controller::{DecideError, Request, Settings, snapshot};
 use types::NodeId;
 

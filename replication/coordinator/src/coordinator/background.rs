@@ -62,7 +62,7 @@ impl<C: Catalog> Coordinator<C> {
         }
         for key in due {
             match &key {
-                TimerKey::Retention => self.expire_offsets(now, &mut actions),
+                TimerKey::Retention => self.continue_pass(now, &mut actions),
                 TimerKey::Sweep => self.sweep(now),
                 TimerKey::Timeout => self.time_out(now, &mut actions),
                 TimerKey::Resume(group) => self.run_queued(now, group, &mut actions),
@@ -132,23 +132,5 @@ impl<C: Catalog> Coordinator<C> {
         if sweep.current.is_some() || sweep.next.is_some() {
             self.timers.set(TimerKey::Sweep, now.monotonic);
         }
-    }
-
-    /// Expires the offsets of one group and schedules the next group. Checking all groups in one
-    /// call would take too long.
-    fn expire_offsets(&mut self, now: Now, actions: &mut Vec<Action>) {
-        let previous = self.expired_to.take();
-        let Some(id) = self.persistent.group_after(previous.as_ref()).cloned() else {
-            return self.arm_retention(now);
-        };
-        self.admit(now, &id, Task::Expire, actions);
-        self.expired_to = Some(id);
-        self.timers.set(TimerKey::Retention, now.monotonic);
-    }
-
-    pub(super) fn arm_retention(&mut self, now: Now) {
-        let interval = self.settings.offsets_retention_check_interval;
-        let deadline = now.monotonic.after(interval);
-        self.timers.set(TimerKey::Retention, deadline);
     }
 }

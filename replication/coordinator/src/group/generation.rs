@@ -172,6 +172,13 @@ impl Group {
         }
     }
 
+    /// Stops the retention time of the topics that have a subscriber again.
+    pub(crate) fn note_subscriptions(&mut self) {
+        let mut unsubscribed = std::mem::take(&mut self.unsubscribed);
+        unsubscribed.retain(|topic, _| !self.is_subscribed_to(topic));
+        self.unsubscribed = unsubscribed;
+    }
+
     /// Returns the topics that a member subscribes to, or `None` if they are unknown.
     pub(crate) fn topics_of(&self, id: &MemberId) -> Option<BTreeSet<String>> {
         let protocol = self.protocol.as_ref()?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use types::TimestampMs;
+use types::{TimestampMs, TopicName};
 
 use crate::consumer::ConsumerGroup;
 use crate::error::GroupError;
@@ -64,7 +64,7 @@ pub(crate) enum JoinWindow {
 /// 4. There are no members in [`Phase::Empty`].
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
-    /// Set unless the group is classic. The other fields are then unused.
+    /// Set unless the group is classic. The other fields, except for the last, are then unused.
     pub(crate) consumer: Option<Box<ConsumerGroup>>,
     pub(crate) phase: Phase,
     pub(crate) since: Option<TimestampMs>,
@@ -84,6 +84,8 @@ pub(crate) struct Group {
     assigned_bytes: usize,
     /// The subscribed topics, or `None` if they are unknown.
     pub(super) topics: Option<BTreeSet<String>>,
+    /// For topics with offsets and without a subscriber, a time by which they had lost the last one.
+    pub(crate) unsubscribed: BTreeMap<TopicName, TimestampMs>,
 }
 
 impl Group {
@@ -106,6 +108,7 @@ impl Group {
             metadata_bytes: 0,
             assigned_bytes: 0,
             topics: None,
+            unsubscribed: BTreeMap::new(),
         }
     }
 

@@ -1,12 +1,14 @@
 //! Deletes offsets and groups, on request or when they expire.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use types::{PartitionIndex, TimestampMs, TopicName};
 
 use crate::deleted::TopicsDeleted;
 use crate::error::GroupError;
 use crate::event::{Event, Removal};
+use crate::expiry::{Expiry, RetentionPass};
 use crate::group::Phase;
 use crate::mutants::{self, Mutant};
 use crate::queues::{LockScope, Task};
@@ -25,12 +27,16 @@ enum Remaining {
     None,
 }
 
-/// The start of an offset's retention period.
+/// The start of the retention time of a group's offsets, unless their commit is later.
 #[derive(Clone, Copy, Debug)]
-enum Retention {
-    SinceCommit,
-    /// The time at which the group became empty, or that of the commit if it is later.
-    SinceLater(TimestampMs),
+enum Since {
+    /// The group has never had members.
+    Commit,
+    /// The time at which the group became empty.
+    Empty(TimestampMs),
+    /// The time at which each topic lost its last subscriber. Has the time of the last change to the
+    /// subscriptions.
+    Unsubscribed(TimestampMs),
 }
 
 impl Scope<'_> {
@@ -80,23 +86,26 @@ impl Scope<'_> {
 
     /// Deletes expired offsets, and then the group if it has neither members nor offsets.
     ///
-    /// This follows KIP-211 and Kafka's `cleanupExpiredOffsets` and `maybeDeleteGroup`.
-    pub(crate) fn expire_offsets(&mut self) {
+    /// Unlike in Kafka (KIP-211), an offset that may still be needed outlasts the default retention
+    /// time. Its group is then noted in `pass`, so that it can make room later.
+    pub(crate) fn expire_offsets(&mut self, expiry: Expiry, pass: &mut RetentionPass) {
         // Nothing of a share group expires, but a topic may have been deleted during a failover.
         if self.group.is_share() {
             return self.delete_shares_of_deleted_topics();
         }
-        let (mut records, mut remaining) = (Vec::new(), Remaining::None);
-        if let Some(retention) = self.retention() {
-            let expired = self.all_offsets().filter(|it| {
-                let in_use = self.group.is_subscribed_to(it.topic)
-                    && !mutants::is_on(Mutant::ActiveOffsetsExpire);
-                let is_pending = self.persistent.pending.contains(it.topic, it.partition);
-                !in_use && !is_pending && self.is_expired(it.committed, retention)
-            });
-            (records, remaining) = self.tombstones(expired);
+        let retention = self.retention();
+        if let Some(Since::Unsubscribed(changed_at)) = retention {
+            self.note_unsubscribed(changed_at);
         }
-        let mut events = self.removals(&records, Removal::Expired);
+        let (mut records, remaining) = match retention {
+            Some(retention) => self.tombstones(self.expired(retention, expiry, pass).into_iter()),
+            None => (Vec::new(), Remaining::None),
+        };
+        let reason = match expiry {
+            Expiry::Regular => Removal::Expired,
+            Expiry::ForOffsets | Expiry::ForGroups => Removal::Evicted,
+        };
+        let mut events = self.removals(&records, reason);
         let none_left = records.len() == self.persistent.offset_count();
         if none_left && !self.group.has_members() && self.persistent.pending.is_empty() {
             records.extend(self.group_tombstones());
@@ -104,12 +113,111 @@ impl Scope<'_> {
         }
         if !records.is_empty() {
             let effect = match remaining {
-                Remaining::Some => Effect::Resume(Task::Expire),
+                Remaining::Some => Effect::Resume(Task::Expire(expiry)),
                 Remaining::None => Effect::None,
             };
             self.outbox.write(records, LockScope::Group, effect);
             self.outbox.report_when_durable(events);
         }
+    }
+
+    /// Returns the offsets to delete, and notes the group if it has others that are overdue.
+    fn expired(
+        &self,
+        retention: Since,
+        expiry: Expiry,
+        pass: &mut RetentionPass,
+    ) -> Vec<OffsetEntry<'_>> {
+        let configured = self.catalog.offsets_retention();
+        let least = configured.unwrap_or(self.settings.offsets_retention);
+        let extends = configured.is_none() && expiry == Expiry::Regular;
+        let mut expired = Vec::new();
+        let mut oldest_kept = None;
+        for (topic, partitions) in &self.persistent.offsets {
+            if self.group.is_subscribed_to(topic) && !mutants::is_on(Mutant::ActiveOffsetsExpire) {
+                continue;
+            }
+            let mut of_records = None;
+            for entry in each_offset([(topic, partitions)]) {
+                let since = self.unused_since(&entry, retention);
+                let expire_at = entry.committed.expire_at;
+                let is_due = expire_at
+                    .map_or_else(|| self.is_older(since, least), |at| self.now.expiry >= at);
+                if !is_due || self.persistent.pending.contains(topic, entry.partition) {
+                    continue;
+                }
+                let of_records = (extends && expire_at.is_none())
+                    .then(|| {
+                        *of_records
+                            .get_or_insert_with(|| self.catalog.record_retention(topic.as_str()))
+                    })
+                    .flatten();
+                if of_records.is_some_and(|it| self.is_needed(&entry, (since, it), pass)) {
+                    oldest_kept = Some(oldest_kept.map_or(since, |it| since.min(it)));
+                } else {
+                    expired.push(entry);
+                }
+            }
+        }
+        if let Some(since) = oldest_kept {
+            pass.note_overdue(self.id, since);
+        }
+        let frees_group =
+            !self.group.has_members() && expired.len() == self.persistent.offset_count();
+        if expiry == Expiry::ForGroups && !frees_group {
+            expired.clear();
+        }
+        expired
+    }
+
+    /// Returns whether a consumer might skip records without this offset. That is ruled out once it
+    /// has been unused for the topic's retention, and the leader has no record at it.
+    fn is_needed(
+        &self,
+        entry: &OffsetEntry<'_>,
+        (unused_since, topic_retention): (TimestampMs, Duration),
+        pass: &mut RetentionPass,
+    ) -> bool {
+        if !self.is_older(unused_since, topic_retention)
+            && !mutants::is_on(Mutant::TopicRetentionIgnored)
+        {
+            return true;
+        }
+        let shape = self.catalog.topic(entry.topic.as_str());
+        shape.is_some_and(|it| entry.partition.index() < it.partition_count)
+            && !mutants::is_on(Mutant::UnreadRecordsIgnored)
+            && pass.may_have_record(
+                (entry.topic.clone(), entry.partition),
+                entry.committed.offset,
+            )
+    }
+
+    /// Starts the retention time of the topics that no member subscribes to. It is not stored, so a
+    /// new coordinator starts it again at the last change to the subscriptions.
+    fn note_unsubscribed(&mut self, changed_at: TimestampMs) {
+        let known = std::mem::take(&mut self.group.unsubscribed);
+        for topic in self.persistent.offsets.keys() {
+            if !self.group.is_subscribed_to(topic) {
+                let since = known.get(topic).copied().unwrap_or(changed_at);
+                self.group.unsubscribed.insert(topic.clone(), since);
+            }
+        }
+    }
+
+    fn unused_since(&self, entry: &OffsetEntry<'_>, retention: Since) -> TimestampMs {
+        let left_at = match retention {
+            Since::Commit => None,
+            Since::Empty(since) => Some(since),
+            Since::Unsubscribed(_) if mutants::is_on(Mutant::AgeCountsFromCommit) => None,
+            Since::Unsubscribed(_) => self.group.unsubscribed.get(entry.topic).copied(),
+        };
+        let committed_at = entry.committed.committed_at;
+        left_at.map_or(committed_at, |it| it.max(committed_at))
+    }
+
+    fn is_older(&self, time: TimestampMs, age: Duration) -> bool {
+        let age = i128::try_from(age.as_millis()).unwrap_or(i128::MAX);
+        i128::from(self.now.expiry.0) - i128::from(time.0) >= age
     }
 
     /// Returns an event for each topic among the tombstones of offsets.
@@ -131,10 +239,7 @@ impl Scope<'_> {
 
     /// Returns the start of the retention period, or `None` if the group's offsets cannot expire
     /// now.
-    ///
-    /// This follows Kafka's `ClassicGroup.offsetExpirationCondition`, except that an offset is never
-    /// deleted before its own commit is old enough, such as after a reset of an idle group.
-    fn retention(&self) -> Option<Retention> {
+    fn retention(&self) -> Option<Since> {
         if let Some(state) = &self.persistent.consumer {
             // The subscribed topics are certain only once the group's epoch has its assignment. In
             // an empty group, that was computed when the last member left.
@@ -142,35 +247,25 @@ impl Scope<'_> {
                 .target_epoch
                 .filter(|it| it.epoch >= state.group_epoch())?;
             return Some(if state.members.is_empty() {
-                Retention::SinceLater(assigned.computed_at)
+                Since::Empty(assigned.computed_at)
             } else {
-                Retention::SinceCommit
+                Since::Unsubscribed(assigned.computed_at)
             });
         }
         if self.group.protocol_type.is_none() {
-            return Some(Retention::SinceCommit);
+            return Some(Since::Commit);
         }
         match self.group.phase {
             Phase::Empty => {
-                let since = self.group.since.map(Retention::SinceLater);
-                Some(since.unwrap_or(Retention::SinceCommit))
+                let since = self.group.since.map(Since::Empty);
+                Some(since.unwrap_or(Since::Commit))
             }
-            Phase::Stable if self.group.has_known_subscriptions() => Some(Retention::SinceCommit),
+            Phase::Stable if self.group.has_known_subscriptions() => {
+                let changed_at = self.group.since.unwrap_or(self.now.wall);
+                Some(Since::Unsubscribed(changed_at))
+            }
             Phase::Stable | Phase::Preparing(_) | Phase::Completing => None,
         }
-    }
-
-    fn is_expired(&self, committed: &CommittedOffset, retention: Retention) -> bool {
-        let now = self.now.expiry.0;
-        if let Some(expire_at) = committed.expire_at {
-            return now >= expire_at.0;
-        }
-        let since = match retention {
-            Retention::SinceCommit => committed.committed_at,
-            Retention::SinceLater(since) => since.max(committed.committed_at),
-        };
-        let kept = self.settings.offsets_retention.as_millis();
-        i128::from(now) - i128::from(since.0) >= i128::try_from(kept).unwrap_or(i128::MAX)
     }
 
     fn group_tombstones(&self) -> Vec<Record> {

@@ -12,6 +12,7 @@ use types::{Offset, TopicId, TopicPartition};
 
 use crate::error::GroupError;
 use crate::event::Event;
+use crate::expiry::Expiry;
 use crate::mutants::{self, Mutant};
 use crate::queues::{LockScope, Task};
 use crate::record::{Record, ShareRecord, StoredPartition, StoredTopic};
@@ -269,7 +270,11 @@ impl<'a> Scope<'a> {
     pub(crate) fn delete_shares_of_deleted_topics(&mut self) {
         let (records, has_more) = self.share_tombstones(|it| self.catalog.topic_name(it).is_none());
         if has_more {
-            (self.outbox).write(records, LockScope::Group, Effect::Resume(Task::Expire));
+            (self.outbox).write(
+                records,
+                LockScope::Group,
+                Effect::Resume(Task::Expire(Expiry::Regular)),
+            );
         } else if !records.is_empty() {
             self.outbox.write(records, LockScope::Group, Effect::None);
             let event = Event::SharesRemoved(self.id.clone());

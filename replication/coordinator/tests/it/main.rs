@@ -13,6 +13,7 @@ mod deletion;
 mod departures;
 mod describe;
 mod durability;
+mod expiry;
 mod join;
 mod lease;
 mod log;

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
+use std::time::Duration;
 
 use coordinator::record::Partitions;
 use coordinator::{Catalog, Subscriber, TopicShape};
@@ -20,6 +21,9 @@ pub(crate) struct Topics {
     denials: Rc<RefCell<BTreeSet<(String, String)>>>,
     /// The number of names that were listed, each of which a pattern may be matched against.
     pub(crate) listed_count: Rc<Cell<usize>>,
+    /// That of every topic.
+    pub(crate) record_retention: Rc<Cell<Duration>>,
+    pub(crate) offsets_retention: Rc<Cell<Option<Duration>>>,
 }
 
 impl Catalog for Topics {
@@ -40,6 +44,14 @@ impl Catalog for Topics {
         );
         let shapes = self.shapes.borrow();
         Some(shapes.range::<TopicName, _>(following).next()?.0.clone())
+    }
+
+    fn offsets_retention(&self) -> Option<Duration> {
+        self.offsets_retention.get()
+    }
+
+    fn record_retention(&self, topic: &str) -> Option<Duration> {
+        self.topic(topic).map(|_| self.record_retention.get())
     }
 
     fn may_describe(&self, subscriber: &Subscriber, topic: &str) -> bool {

@@ -46,6 +46,7 @@ mod mutants {
                 SimRun::new(seed).run();
                 crate::consumer_simulation::run(seed);
                 crate::pending::run(seed);
+                crate::expiry::run(seed);
             })
             .is_err()
         });

@@ -111,7 +111,12 @@ fn differing_files(seed: u64, count: i32) -> Checked {
             let replica = run.replica(node).unwrap();
             let shard = run.cluster.node(NodeId(node)).shards().unwrap().remove(0);
             let image = shard.image();
-            let retention = TopicConfig::effective(&run.cluster.node(NodeId(node)).config(), &image, image.topic_named(TOPIC).unwrap()).retention_age();
+            let retention = TopicConfig::effective(
+                &run.cluster.node(NodeId(node)).config(),
+                &image,
+                image.topic_named(TOPIC).unwrap(),
+            )
+            .retention_age();
             let is_deleted = replica.start_offset().get() > 0;
             if is_deleted != agrees || retention != want {
                 let what = format!(
