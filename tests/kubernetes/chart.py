@@ -45,6 +45,34 @@ def applied_file(values: dict) -> dict | None:
     return tomllib.loads(json.loads(found[1]), parse_float=str) if found else None
 
 
+def rendered(values: dict) -> str:
+    """Returns the manifest, or the reason for which the chart refuses the values."""
+    words = ["helm", "template", str(CHART), "--kube-version=1.34.0", "--values=-"]
+    done = subprocess.run(words, input=json.dumps(values), capture_output=True, text=True, check=False)
+    return done.stdout + done.stderr
+
+
+def check_safe_defaults() -> None:
+    external = {"enabled": True, "nodes": [{"advertised": f"h{node}:9094"} for node in range(3)]}
+    tls = {"secretName": "certificate"}
+    for values, is_exposed in (
+        ({}, False),
+        ({"tls": tls | {"clientAuth": "requested"}}, False),
+        ({"external": external | {"sourceRanges": ["10.0.0.0/8"]}}, False),
+        ({"tls": tls | {"clientAuth": "required"}}, True),
+        ({"sasl": {"secretName": "users"}}, True),
+        ({"external": external | {"allowAnonymous": True}}, True),
+    ):
+        manifest = rendered({"external": external} | values)
+        assert ("type: LoadBalancer" if is_exposed else "needs a login") in manifest, values
+        assert "allocateLoadBalancerNodePorts" not in manifest, values
+    restricted = rendered({"external": external | {"allowAnonymous": True, "sourceRanges": ["10.0.0.0/8"]}})
+    assert restricted.count("allocateLoadBalancerNodePorts: false") == 3
+    assert "without acls.enabled" in rendered({"acls": {"superUsers": ["User:admin"]}})
+    assert "requiredDuringScheduling" in rendered({})
+    assert "requiredDuringScheduling" not in rendered({"spread": {"machines": "preferred"}})
+
+
 def main() -> None:
     entries = {
         "topics": [{"name": "a.b", "partitions": 6, "configs": {"retention.ms": 2592000000}}],
@@ -59,6 +87,7 @@ def main() -> None:
     assert notes_offer_console() and notes_offer_console(tls, sasl, "tls.clientAuth=requested")
     assert not notes_offer_console(tls, sasl, "tls.clientAuth=required")
     assert not notes_offer_console(tls, "tls.clientAuth=required")
+    check_safe_defaults()
     print("chart: passed")
 
 

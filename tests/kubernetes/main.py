@@ -44,6 +44,7 @@ def admission(plane: ControlPlane) -> None:
         "external": {
             "enabled": True,
             "type": "NodePort",
+            "allowAnonymous": True,
             "nodes": [{"advertised": f"$(HOST_IP):{port}", "nodePort": port} for port in range(30094, 30100)],
         },
         "podSecurityContext": dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup")),

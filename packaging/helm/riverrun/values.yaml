@@ -93,8 +93,11 @@ external:
   enabled: false
   # LoadBalancer or NodePort.
   type: LoadBalancer
-  # The client networks that a load balancer admits. If empty, it admits all. This does not restrict the node ports,
-  # which a load balancer's Service also has.
+  # Whether clients from outside may connect without a login. If false, external access needs sasl.secretName, or
+  # tls.clientAuth: required.
+  allowAnonymous: false
+  # The client networks that a load balancer admits. If empty, it admits all. Otherwise its Service gets no node port,
+  # which would admit all too. If your load balancer needs node ports, give each node a nodePort and use a firewall.
   sourceRanges: []
   # One entry per node, from node 0 on:
   #   - advertised: kafka-0.example.com:9094   # $(HOST_IP) stands for the address of the pod's machine
@@ -111,9 +114,10 @@ metrics:
     interval: 15s
     labels: {}
 
-# Whether nodes must be on different machines and spread evenly across zones: preferred or required.
+# Whether nodes must be on different machines and spread evenly across zones: preferred or required. With
+# machines: preferred, one machine can have all replicas, so use that only for a test with fewer machines than nodes.
 spread:
-  machines: preferred
+  machines: required
   zones: preferred
 
 update:

@@ -15,6 +15,13 @@
 {{- if and .Values.external.enabled (lt (len .Values.external.nodes) $replicas) }}
 {{- fail "external.nodes needs an advertised address for each node" }}
 {{- end }}
+{{- $needsLogin := or .Values.sasl.secretName (eq .Values.tls.clientAuth "required") }}
+{{- if and .Values.external.enabled (not $needsLogin) (not .Values.external.allowAnonymous) }}
+{{- fail "external access needs a login: set sasl.secretName, or tls.clientAuth to required, or else external.allowAnonymous" }}
+{{- end }}
+{{- if and .Values.acls.superUsers (not .Values.acls.enabled) }}
+{{- fail "acls.superUsers restricts nobody without acls.enabled" }}
+{{- end }}
 {{- if and .Values.external.sourceRanges (ne .Values.external.type "LoadBalancer") }}
 {{- fail "external.sourceRanges needs the type LoadBalancer" }}
 {{- end }}

@@ -42,6 +42,8 @@ spec:
   type: {{ $.Values.external.type }}
   {{- with $.Values.external.sourceRanges }}
   loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
+  # The ranges do not apply to a node port.
+  allocateLoadBalancerNodePorts: false
   {{- end }}
   # A node can lead partitions while it is not ready.
   publishNotReadyAddresses: true
