@@ -201,6 +201,9 @@ impl Node {
         for (name, text) in &load.files {
             let path = self.home.path().join(name);
             fs::write(&path, self.fill(text)).map_err(Error::file(&path))?;
+            // The file may have a secret, which a broker refuses if every user can read it.
+            let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+            fs::set_permissions(&path, mode).map_err(Error::file(&path))?;
         }
         for (number, words) in (1_usize..).zip(&load.setup) {
             let mut command = self.command(load, words);

@@ -30,7 +30,8 @@ class Cluster:
         self.common: dict[str, object] = {}
         # Per-node settings that override the common ones.
         self.settings: dict[int, dict[str, object]] = {node: {} for node in machine.nodes}
-        (scratch / "secret").write_text("of this test\n")
+        (scratch / "secret").touch(0o600)
+        (scratch / "secret").write_text("the secret that the nodes of this test share\n")
         for node in machine.nodes:
             machine.data(node).mkdir(exist_ok=True)
 

@@ -549,3 +549,26 @@ fn other_resource_types_describe_their_defaults() {
     assert_eq!((code, &loggers[0]), (0, &level));
     assert_ne!(describe(RESOURCE_BROKER_LOGGER, "2").0, 0);
 }
+
+#[test]
+fn disabled_deletions_get_kafkas_error_codes() {
+    let scratch = Scratch::new("no-deletions");
+    let broker = Node::dev(scratch.path())
+        .set("delete.topic.enable=false")
+        .start();
+    let mut caller = crate::support::Caller::new(broker.address(), "client");
+    crate::support::requests::create_topic(&mut caller, "ledger", 1);
+    let request = wire::messages::delete_topics::Request {
+        topic_names: ["ledger", "missing"].map(str::to_owned).into(),
+        ..Default::default()
+    };
+    for (version, code) in [(2, 42), (3, 73), (5, 73)] {
+        let results = caller.call(&request, version).responses;
+        assert_eq!(
+            results.iter().map(|it| it.error_code).collect::<Vec<_>>(),
+            [code; 2]
+        );
+    }
+    let listed = caller.call(&crate::support::requests::metadata("ledger", false), 12);
+    assert_eq!(listed.topics[0].error_code, 0);
+}

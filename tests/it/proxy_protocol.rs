@@ -184,11 +184,11 @@ fn the_header_precedes_tls() {
     let authority = Authority::new("Test CA").unwrap();
     let own = authority.issue("CN=node", &["127.0.0.1"]).unwrap();
     let keystore = scratch.path().join("node.pem");
-    std::fs::write(&keystore, own.keystore_pem().expose()).unwrap();
+    crate::support::write_private(&keystore, own.keystore_pem().expose());
     let secured = Port::reserve();
     let node = Node::dev(&scratch.path().join("data"))
         .set(&format!(
-            "listen=127.0.0.1:0,out://{},SSL://{}",
+            "listen=PLAINTEXT://127.0.0.1:0,out://{},SSL://{}",
             secured.address(),
             plain.address()
         ))

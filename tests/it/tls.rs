@@ -15,7 +15,9 @@ use crate::support::bundle::read_bundle;
 use crate::support::messages::count_lines;
 use crate::support::raw::Raw;
 use crate::support::requests::{create_topic, fetch_request, produce_request};
-use crate::support::{Caller, DEADLINE, Node, Port, Scratch, raw, riverrun, such_that, wait_for};
+use crate::support::{
+    Caller, DEADLINE, Node, Port, Scratch, raw, riverrun, such_that, wait_for, write_private,
+};
 
 /// The plaintext listener and the TLS listener of a node, and the authority of its certificate.
 struct Listeners {
@@ -31,10 +33,10 @@ impl Listeners {
         let path = |name| scratch.path().join(name).display().to_string();
         let authority = Authority::new("Test CA").unwrap();
         let own = authority.issue("CN=first", &["127.0.0.1"]).unwrap();
-        std::fs::write(path("node.pem"), own.keystore_pem().expose()).unwrap();
+        write_private(path("node.pem"), own.keystore_pem().expose());
         std::fs::write(path("ca.pem"), authority.certificate_pem()).unwrap();
         let common = [
-            format!("listen=127.0.0.1:0,SSL://{}", port.address()),
+            format!("listen=PLAINTEXT://127.0.0.1:0,SSL://{}", port.address()),
             format!("ssl.keystore.location={}", path("node.pem")),
             format!(
                 "listener.name.ssl.ssl.truststore.location={}",
@@ -276,6 +278,38 @@ fn only_valid_certificates_replace_the_current_ones() {
 }
 
 #[test]
+fn a_session_ends_when_its_authority_leaves_the_trust_store() {
+    let node = Listeners::start("tls-withdrawn", &["ssl.client.auth=requested"]);
+    let path = |name| node.scratch.path().join(name).display().to_string();
+    let own = node.authority.issue("CN=alice", &[]).unwrap();
+    let (mut alice, mut anonymous) = (node.connect(Some(&own)), node.connect(None));
+    let other = Authority::new("Other").unwrap().certificate_pem();
+    let mut trust = |authorities: &str| {
+        std::fs::write(path("ca.pem"), authorities).unwrap();
+        assert_eq!(anonymous.set_keystore(&path("node.pem")).error_code, 0);
+    };
+    assert!(alice.is_served());
+    trust(&(node.authority.certificate_pem() + &other));
+    // Sessions are reviewed once a second.
+    std::thread::sleep(std::time::Duration::from_millis(1_500));
+    assert!(alice.is_served());
+    trust(&other);
+    wait_for("the session to end", || !alice.is_served());
+    assert!(anonymous.is_served());
+}
+
+#[test]
+fn a_session_ends_when_its_certificate_expires() {
+    let node = Listeners::start("tls-expiry", &["ssl.client.auth=required"]);
+    let mut alice = wait_for("a handshake before the expiry", || {
+        let own = node.authority.issue_for("CN=alice", &[], 0..tls::now() + 2);
+        let mut alice = node.connect(Some(&own.unwrap()));
+        alice.is_served().then_some(alice)
+    });
+    wait_for("the session to end", || !alice.is_served());
+}
+
+#[test]
 fn silent_connections_make_room_for_clients_and_do_not_delay_a_stop() {
     let node = Listeners::start("tls-silent", &["connections.max=4"]);
     let mut first = node.connect(None);
@@ -291,6 +325,7 @@ fn silent_connections_make_room_for_clients_and_do_not_delay_a_stop() {
 fn an_unusable_store_stops_the_start() {
     let scratch = Scratch::new("tls-start");
     let path = scratch.path().join("server.jks");
+    write_private(&path, "");
     std::fs::write(&path, b"\xfe\xed\xfe\xed").unwrap();
     let mut command = riverrun("dev --listen SSL://127.0.0.1:0 --data");
     command.arg(scratch.path().join("data"));
@@ -371,7 +406,9 @@ fn no_output_has_a_secret_from_a_file_or_a_provider() {
         "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIzq7A+b\nzq7==\n-----END PRIVATE KEY-----";
     for (content, is_valid) in [
         (
-            format!("{password}\nssl.truststore.password=zq7\nzq7\n{pem}"),
+            format!(
+                "listeners=PLAINTEXT://:1\n{password}\nssl.truststore.password=zq7\nzq7\n{pem}"
+            ),
             true,
         ),
         (format!("listeners=SSL://127.0.0.1:0\n{pem}"), false),

@@ -56,6 +56,22 @@ types::mutants! {
         ServesBeforeMetadata,
         /// A starting node checks passwords before it has loaded its users.
         LoginBeforeMetadata,
+        /// A node without an authorizer starts although its cluster has ACLs.
+        StartsWithoutAuthorizer,
+        /// A running node without an authorizer keeps serving after the cluster's first ACL.
+        ServesWithoutAuthorizer,
+        /// Such a node keeps leading its partitions, which no client can then use.
+        LeadsWithoutAuthorizer,
+        /// A node that has lost its settings for SASL joins its cluster with a plaintext listener.
+        JoinsWithoutLogins,
+        /// A session goes on after its user was removed.
+        SessionOutlivesUser,
+        /// A session goes on after its user's password was changed.
+        SessionOutlivesPassword,
+        /// A change of the metadata ends sessions only at the server's next sweep.
+        SessionsEndLate,
+        /// A node with `delete.topic.enable=false` forwards deletions to the controller.
+        DisabledDeletionForwarded,
 
         /// A node with a hung shard keeps its lease.
         HungShardKeepsLease,

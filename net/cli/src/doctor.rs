@@ -28,10 +28,10 @@ use crate::failure::{Failure, OutputError};
 use crate::machine;
 use crate::mount_options::mounted_with_discard;
 use crate::output::Stdout;
-use crate::secret_files;
 use crate::shard::on_shard;
 use crate::start::{check_mounts, check_places};
 use crate::sync_probe::{Probe, probe_syncs};
+use crate::{protections, secret_files};
 
 /// Arguments of `riverrun doctor`.
 #[derive(Debug, clap::Args)]
@@ -113,6 +113,8 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     if can_start {
         checks.extend(check_start(&config)?);
     }
+    // Without a file, the settings of the node are unknown.
+    checks.extend(protections::checks(&config).filter(|_| command.config.is_some()));
     let mut scratch_dirs = Vec::new();
     let mut usable = Vec::new();
     for path in &config.data_dirs {

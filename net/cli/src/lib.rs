@@ -39,6 +39,7 @@ mod port_owner;
 mod produce;
 mod profile;
 mod progress;
+mod protections;
 mod quota;
 mod recover_quorum;
 mod run;

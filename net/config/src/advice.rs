@@ -3,7 +3,7 @@
 
 use controller::ConfigRefusal;
 
-use super::error::{Location, NodeConfigError};
+use super::error::NodeConfigError;
 use super::kafka_names::{self, Equivalent, PROTOCOLS_DOC};
 use super::key::{Key, nearest};
 use super::kind::{InvalidValue, Kind, Unit};
@@ -254,24 +254,6 @@ pub(super) fn no_effect(name: &str) -> Option<String> {
     let why = why.trim_end_matches('.');
     let (first, rest) = why.split_at(why.chars().next().map_or(0, char::len_utf8));
     Some(format!("{}{rest}", first.to_lowercase()))
-}
-
-/// Fails if the unknown key `key` was meant to turn on the authorizer, without which every client
-/// may do everything. `name` is the setting's name for the message.
-pub(super) fn refuse_misspelled_authorizer(
-    location: Location,
-    name: &str,
-    key: &str,
-) -> Result<(), NodeConfigError> {
-    const AUTHORIZER: &str = "authorizer.class.name";
-    if nearest_key(key) != Some(AUTHORIZER) {
-        return Ok(());
-    }
-    Err(NodeConfigError::Security {
-        location,
-        name: name.to_owned(),
-        why: format!("there is no such key; did you mean {AUTHORIZER}?"),
-    })
 }
 
 /// Appends a unit to a value that names none, so that no other key can read it in its own unit.

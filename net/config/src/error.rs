@@ -113,11 +113,16 @@ pub enum NodeConfigError {
         "listen: the listener {name} has no security protocol; call it PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, or add it to listener.security.protocol.map"
     )]
     NoProtocol { name: String },
-    /// The only listener would be plaintext because it has no name.
+    /// A listener would be plaintext because it has no name.
     #[error(
-        "listen: the address has no name, so it would serve plaintext although {key} is set; write SSL://, SASL_SSL://, SASL_PLAINTEXT:// or PLAINTEXT:// before it"
+        "listen: an address is missing or has no name, so it would serve plaintext although {key} is set; write SSL://, SASL_SSL://, SASL_PLAINTEXT:// or PLAINTEXT:// before it"
     )]
     Unnamed { key: &'static str },
+    /// A key that restricts clients has no effect, and no setting says that this is intended.
+    #[error(
+        "{key} is set, but without authorizer.class.name every client may do everything; set that to org.apache.kafka.metadata.authorizer.StandardAuthorizer, or to \"\" to turn ACLs off"
+    )]
+    NoAuthorizer { key: &'static str },
     /// An entry of `super.users` has no principal type.
     #[error(
         "super.users: {entry:?} is not a principal; write User:NAME, and separate users with semicolons"

@@ -29,8 +29,8 @@ pub(super) struct Given {
     keys: BTreeMap<&'static str, String>,
     /// These are checked last, because their meaning depends on the listeners.
     pub(super) security: GivenSecurity,
-    /// Whether `listen` is one address without a name, which its checked text does not show.
-    is_listener_unnamed: bool,
+    /// Whether each address in `listen` has a name, which its checked text does not show.
+    names_listeners: bool,
     /// A warning for each key whose value was out of reach.
     adjusted: BTreeMap<&'static str, String>,
     /// The warning for each key whose value has two readings.
@@ -59,7 +59,7 @@ impl Given {
         };
         self.keys.insert(key.name, text);
         if key.name == "listen" {
-            self.is_listener_unnamed = !typed.contains("://");
+            self.names_listeners = typed.split(',').all(|it| it.contains("://"));
         }
         self.ambiguities.remove(key.name);
         if let Some(found) = key.unit.ambiguity(typed) {
@@ -110,15 +110,12 @@ impl NodeConfig {
     pub(super) fn from_checked(given: Given) -> Result<Self, NodeConfigError> {
         let mut config = Self::from_given(given.keys);
         config.adjusted = given.adjusted;
+        config.names_listeners = given.names_listeners;
         let promised = given.security.first_protection();
         config.security = given.security.check(&config.listen)?;
-        let is_open = !config.security.has_tls_listener() && !config.security.authenticates();
-        if given.is_listener_unnamed
-            && is_open
-            && config.is_broker()
-            && let Some(key) = promised
-        {
-            return Err(NodeConfigError::Unnamed { key });
+        config.check_omissions(promised)?;
+        if config.is_broker() {
+            config.security.check_requirements()?;
         }
         let super_users = config.super_users.iter().flat_map(|it| it.split(';'));
         let mut super_users = super_users.map(str::trim).filter(|it| !it.is_empty());

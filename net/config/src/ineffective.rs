@@ -237,7 +237,10 @@ mod tests {
         let warnings = |setting| NodeConfig::parse("", &[setting]).unwrap().effect_warnings();
         for (setting, want) in [
             ("log.cleaner.threads=4", "each shard compacts"),
-            ("super.users=User:a", "authorizer.class.name"),
+            (
+                "allow.everyone.if.no.acl.found=true",
+                "authorizer.class.name",
+            ),
             ("admin.console=all", "admin.listen"),
             ("remote.storage.region=r", "system.enable"),
         ] {

@@ -86,12 +86,6 @@ pub(super) const KAFKA_NAMES: &[KafkaName] = &[
     row("num.io.threads", Equivalent::Shards),
     row("num.network.threads", Equivalent::Shards),
     fixed(
-        "delete.topic.enable",
-        ConfigType::Boolean,
-        "true",
-        "Topics can always be deleted.",
-    ),
-    fixed(
         "group.coordinator.rebalance.protocols",
         ConfigType::List,
         "classic,consumer",

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tls::ClientAuth;
 
 use super::file::{self, EncodingError, Ignored, Location, NodeConfigError, normalized, unquoted};
+use super::protections::{AUTHORIZER, SWITCHES};
 use super::secrets::shown_name;
 use super::security::{ListenerSecurity, Protocol, Security};
 use super::{properties, security};
@@ -190,9 +191,13 @@ pub(super) fn variable_name(name: &str) -> String {
 pub(super) fn read_variables(environment: &[(String, String)]) -> Vec<KafkaSetting> {
     let mut settings: Vec<_> = environment.iter().filter_map(read_variable).collect();
     // An unset variable of a Compose file is empty, and must not erase the file's requirement.
-    settings.retain(|it| !(it.value().is_empty() && it.key().ends_with("ssl.client.auth")));
+    settings.retain(|it| !(it.value().is_empty() && is_protective(&it.key())));
     settings.sort_by_key(|it| it.name.starts_with("KAFKA_CFG_"));
     settings
+}
+
+fn is_protective(key: &str) -> bool {
+    key == AUTHORIZER || SWITCHES.contains(&key) || key.ends_with("ssl.client.auth")
 }
 
 fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {

@@ -30,9 +30,10 @@ const CONTROLLER_KEYS: &[&str] = &[
 const FIRST_USERS: &str = "sasl.scram.bootstrap.file";
 
 /// The protections that any node can defeat by lacking them, each with its bit between nodes.
-const SAFEGUARDS: [(i32, &str); 2] = [
+const SAFEGUARDS: [(i32, &str); 3] = [
     (1, "authorizer.class.name"),
     (2, "features.auto.finalize=false"),
+    (4, "delete.topic.enable=false"),
 ];
 
 /// Set in every [`NodeConfig::safeguards`], because earlier releases send zero.
@@ -64,7 +65,11 @@ impl NodeConfig {
 
     /// Returns the protections that this node has, in the form that nodes exchange.
     pub fn safeguards(&self) -> i32 {
-        let has = [self.has_authorizer(), !self.auto_finalizes];
+        let has = [
+            self.has_authorizer(),
+            !self.auto_finalizes,
+            !self.deletes_topics,
+        ];
         let present = SAFEGUARDS.iter().zip(has).filter(|(_, has)| *has);
         present.fold(SAFEGUARDS_KNOWN, |bits, ((bit, _), _)| bits | bit)
     }
@@ -92,6 +97,7 @@ mod tests {
             "auto.create.topics.enable=false",
             "auto.leader.rebalance.enable=false",
             "min.insync.replicas=2",
+            "authorizer.class.name=",
             "super.users=User:admin",
             "allow.everyone.if.no.acl.found=true",
             "durability=group",

@@ -89,6 +89,8 @@ macro_rules! node_keys {
             $($(#[doc = $doc])+ pub $field: $type,)+
             /// The settings of TLS and SASL.
             pub security: Security,
+            /// Whether `listen` is set, and each of its addresses has a name.
+            pub(super) names_listeners: bool,
             /// The values of the `group.share.*` keys.
             pub share: ShareDefaults,
             pub remote: RemoteConfig,
@@ -115,6 +117,7 @@ macro_rules! node_keys {
                 Self {
                     $($field: Setting::from_value(value($name)),)+
                     security: Security::default(),
+                    names_listeners: false,
                     share: ShareDefaults::new(|name| self::value(&given, name)),
                     remote: RemoteConfig::new(|name| self::value(&given, name)),
                     replication_window: None,
@@ -212,8 +215,9 @@ node_keys! {
     /// one is first used. If false, only `riverrun cluster upgrade` raises it. A cluster cannot be
     /// downgraded afterwards.
     auto_finalizes: bool = "features.auto.finalize", Kind::Boolean, None, Some("true");
-    /// Set this to the name of Kafka's standard authorizer to enforce ACLs. If it is empty, every
-    /// client has full access. Use the same value on every node.
+    /// Set this to the name of Kafka's standard authorizer to enforce ACLs, on every node. The empty
+    /// value gives every client full access. If not set, it does so only while the cluster has no
+    /// ACLs and the node has not had an authorizer.
     authorizer_class: &'static str = "authorizer.class.name",
         Kind::Choice(AUTHORIZERS), None, Some("");
     /// The principals that ACLs do not restrict, separated by semicolons, as in
@@ -244,6 +248,9 @@ node_keys! {
     shards_poll_us: u32 = "shards.poll.us", Kind::Integer { min: 0, max: 100_000 }, None, Some("0");
     /// Whether a topic that does not exist is created when a client requests its metadata.
     auto_create_topics: bool = "auto.create.topics.enable", Kind::Boolean, None, Some("true");
+    /// Whether clients may delete topics. If false, this node refuses the deletions of its own
+    /// clients, and as the controller those of all clients. Use the same value on every node.
+    deletes_topics: bool = "delete.topic.enable", Kind::Boolean, None, Some("true");
     /// The default number of partitions for a new topic.
     num_partitions: usize = "num.partitions",
         Kind::Integer { min: 1, max: PARTITION_COUNT_MAX }, None, Some("1");

@@ -7,8 +7,9 @@ use super::file::{Given, Ignored, Location, NodeConfigError};
 use super::kafka_cluster::{self, Context};
 use super::kafka_names::{Equivalent, KAFKA_NAMES};
 use super::kafka_sources::{KafkaSetting, KafkaSettings};
+use super::protections::AUTHORIZER;
 use super::security::is_security_name;
-use super::{advice, node};
+use super::{advice, node, refusals};
 
 /// The prefixes of Kafka's settings for tiered storage. Earlier releases ignored them whatever their
 /// values, so an invalid one must not stop the start.
@@ -27,6 +28,8 @@ pub(super) fn read(
     for setting in settings {
         reader.properties.insert(setting);
     }
+    reader.given.security.controller_listeners =
+        reader.properties.words("controller.listener.names");
     reader.ignored = kafka_cluster::translate(&mut reader.properties, context)?;
     for (_, it) in reader
         .properties
@@ -43,9 +46,7 @@ pub(super) fn read(
     reader.other_units()?;
     let rest = std::mem::take(&mut reader.properties.0);
     for (name, property) in rest {
-        if !property.value().is_empty() {
-            advice::refuse_misspelled_authorizer(property.location, &property.shown_name(), &name)?;
-        }
+        refusals::check_ignored(&property)?;
         let why = advice::no_effect(&name);
         let nearest = || match advice::nearest_key(&name) {
             Some(key) => format!("there is no such key; did you mean {key}?"),
@@ -100,7 +101,12 @@ impl Reader {
     /// Copies the properties that have the same name as a riverrun key.
     fn same_names(&mut self) -> Result<(), NodeConfigError> {
         for key in node::keys() {
-            if let Some(property) = self.take(key.name) {
+            // Only here does an empty value say more than a missing one.
+            let property = match key.name {
+                AUTHORIZER => self.properties.0.remove(key.name),
+                name => self.take(name),
+            };
+            if let Some(property) = property {
                 let typed = property.value().to_owned();
                 self.set(key.name, property, &typed)?;
             }
@@ -123,6 +129,7 @@ impl Reader {
                 Equivalent::Fixed { value, .. } if property.value().eq_ignore_ascii_case(value) => {
                 }
                 Equivalent::Fixed { .. } | Equivalent::Shards | Equivalent::Protocols => {
+                    refusals::check_ignored(&property)?;
                     let why = advice::no_effect(row.name);
                     self.ignore(property, why.expect("the table has a reason"));
                 }
@@ -306,7 +313,6 @@ log.retention.check.interval.ms=300000
     fn unsupported_properties_are_reported_or_rejected() {
         for (text, want) in [
             ("zookeeper.connect=x", "there is no ZooKeeper"),
-            ("delete.topic.enable=false", "topics can always be deleted"),
             ("log.retention.byts=5", "did you mean log.retention.bytes?"),
             ("my.own=5", "there is no such key"),
             ("remote.log.manager.task.interval.ms=0", "not valid"),

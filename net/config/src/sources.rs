@@ -12,7 +12,7 @@ use super::kafka_sources::{
 use super::node::{self, NodeConfig};
 use super::placeholders::{RawSetting, Resolver};
 use super::security::{JaasFile, is_security_name};
-use super::{advice, server_properties};
+use super::{advice, refusals, server_properties};
 
 /// The prefix of environment variables that set keys.
 const VARIABLE_PREFIX: &str = "RIVERRUN_";
@@ -169,6 +169,8 @@ impl<'a> Sources<'a> {
         if self.toml.is_none() {
             check_client_auth(&self.kafka, &config.security)?;
             config.check_plugins(&self.kafka);
+        } else {
+            refusals::check_unread(&self.kafka, &config)?;
         }
         // Whatever source enables security, an open port for nodes must not bypass it.
         let mut listeners = config.security.listeners().iter();
@@ -265,7 +267,7 @@ impl<'a> Variable<'a> {
             }
         } else if let Some(nearest) = advice::nearest_key(name) {
             if !is_empty {
-                advice::refuse_misspelled_authorizer(location, &self.name, name)?;
+                refusals::check_spelling(location, &self.name, name, self.value.trim())?;
             }
             let nearest = nearest.to_ascii_uppercase().replace('.', "_");
             ignored.push(Ignored {

@@ -238,6 +238,13 @@ pub(super) fn is_kafka_broker_key(name: &str) -> bool {
     })
 }
 
+/// Returns the default of a config of Kafka's brokers, unless it has none.
+pub(super) fn kafka_default(name: &str) -> Option<&'static str> {
+    let rows = KAFKA_CONFIGS.lines().filter_map(|it| it.split_once(' '));
+    let mut rows = rows.filter(|(resource, _)| matches!(*resource, "static" | "dynamic"));
+    rows.find_map(|(_, setting)| setting.strip_prefix(name)?.strip_prefix('='))
+}
+
 const fn int(min: i64) -> Kind {
     Kind::Integer { min, max: INT_MAX }
 }

@@ -1,5 +1,7 @@
 //! JSON Web Key Sets (RFC 7517), and the signatures that their keys verify (RFC 7518).
 
+use std::sync::{Arc, Weak};
+
 use aws_lc_rs::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -34,7 +36,27 @@ pub enum Error {
 
 /// The public keys of an identity provider. The default set verifies nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeySet(Vec<Key>);
+pub struct KeySet(Vec<Arc<Key>>);
+
+/// The key that has verified a token. It does not keep the key alive.
+#[derive(Clone, Debug)]
+pub struct SigningKey(Weak<Key>);
+
+impl SigningKey {
+    /// Returns whether the key's set, or a [successor](KeySet::succeeding) with that key, still
+    /// exists.
+    pub fn is_published(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+}
+
+impl PartialEq for SigningKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+}
+
+impl Eq for SigningKey {}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Key {
@@ -73,11 +95,22 @@ impl KeySet {
         let document: Value = serde_json::from_slice(json).map_err(|_| Error::Malformed)?;
         let keys = document.get("keys").and_then(Value::as_array);
         let keys = keys.ok_or(Error::Malformed)?.iter().filter_map(Key::parse);
-        let keys: Vec<Key> = keys.collect();
+        let keys: Vec<_> = keys.map(Arc::new).collect();
         if keys.is_empty() {
             return Err(Error::NoKeys);
         }
         Ok(Self(keys))
+    }
+
+    /// Takes over the keys that an earlier set has too, so that their tokens stay valid.
+    #[must_use]
+    pub fn succeeding(mut self, earlier: &Self) -> Self {
+        for key in &mut self.0 {
+            if let Some(same) = earlier.0.iter().find(|it| *it == key) {
+                *key = Arc::clone(same);
+            }
+        }
+        self
     }
 
     pub fn is_empty(&self) -> bool {
@@ -91,17 +124,18 @@ impl KeySet {
         id: Option<&str>,
         message: &[u8],
         signature: &[u8],
-    ) -> Result<(), Reason> {
+    ) -> Result<SigningKey, Reason> {
         let algorithm = Algorithm::from_name(algorithm_name).ok_or(Reason::Algorithm)?;
         let candidates = self.0.iter().filter(|key| {
             (id.is_none() || key.id.as_deref() == id)
                 && key.algorithm.as_ref().is_none_or(|it| it == algorithm_name)
         });
-        let verdicts = candidates.filter_map(|key| key.verify(algorithm, message, signature));
+        let verdicts =
+            candidates.filter_map(|key| Some((key, key.verify(algorithm, message, signature)?)));
         let mut failure = Reason::UnknownKey;
-        for is_valid in verdicts.take(CANDIDATES_MAX) {
+        for (key, is_valid) in verdicts.take(CANDIDATES_MAX) {
             if is_valid {
-                return Ok(());
+                return Ok(SigningKey(Arc::downgrade(key)));
             }
             failure = Reason::Signature;
         }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use types::TimestampMs;
 
-use crate::jwks::{KeySet, decode_base64};
+use crate::jwks::{KeySet, SigningKey, decode_base64};
 use crate::reason::Reason;
 
 /// What the claims of a token must satisfy.
@@ -32,6 +32,7 @@ pub struct Claims {
     /// The remaining lifetime, which is never zero. For a token that is only valid thanks to the
     /// clock skew, it is the rest of that allowance.
     pub lifetime: Duration,
+    pub key: SigningKey,
 }
 
 #[derive(Deserialize)]
@@ -52,12 +53,17 @@ impl Rules {
         let header = header.filter(|it| it.crit.is_none());
         let header = header.ok_or(Reason::MalformedToken)?;
         let id = header.kid.as_deref();
-        keys.verify(&header.alg, id, signed.as_bytes(), &decode(signature)?)?;
+        let key = keys.verify(&header.alg, id, signed.as_bytes(), &decode(signature)?)?;
         let claims = serde_json::from_slice(&decode(payload)?);
-        self.check(&claims.map_err(|_| Reason::MalformedToken)?, now)
+        self.check(&claims.map_err(|_| Reason::MalformedToken)?, key, now)
     }
 
-    fn check(&self, claims: &Map<String, Value>, now: TimestampMs) -> Result<Claims, Reason> {
+    fn check(
+        &self,
+        claims: &Map<String, Value>,
+        key: SigningKey,
+        now: TimestampMs,
+    ) -> Result<Claims, Reason> {
         let now = Duration::from_millis(u64::try_from(now.0).unwrap_or(0));
         let expires = time(claims, "exp")?.ok_or(Reason::Claim("exp"))?;
         let issued = time(claims, "iat")?.ok_or(Reason::Claim("iat"))?;
@@ -92,6 +98,7 @@ impl Rules {
         Ok(Claims {
             subject: subject.ok_or(Reason::Claim("subject"))?.to_owned(),
             lifetime: ends.saturating_sub(now),
+            key,
         })
     }
 }

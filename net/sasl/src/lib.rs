@@ -28,4 +28,4 @@ pub use attempts::{Attempt, Attempts};
 pub use client::{ClientError, ClientExchange, Credentials};
 pub use mechanism::Mechanism;
 pub use reason::Reason;
-pub use server::{Identity, Rejection, ServerExchange, Step, Verifier};
+pub use server::{Basis, Identity, Rejection, ServerExchange, Step, Verifier};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use types::TimestampMs;
 
-use crate::jwks::KeySet;
+use crate::jwks::{KeySet, SigningKey};
 use crate::mechanism::Mechanism;
 use crate::reason::Reason;
 use crate::scram::{self, ClientFinal, ClientFirst, Credential, Hash, ServerFirst};
@@ -44,6 +44,16 @@ pub struct Identity {
     pub user: String,
     /// The time until the credential expires, if it does.
     pub lifetime: Option<Duration>,
+    pub basis: Basis,
+}
+
+/// The credential on which a login rests. The login ends when that is withdrawn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Basis {
+    /// Nothing that can change while the server runs, such as a user of PLAIN.
+    Fixed,
+    Scram(Hash, Box<Credential>),
+    Token(SigningKey),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,13 +159,13 @@ impl Challenged {
         verdict(&self.user, self.check(hash, message, verifier))
     }
 
-    /// Returns the server's final message.
+    /// Returns the credential that has matched, and the server's final message.
     fn check(
         &self,
         hash: Hash,
         message: &[u8],
         verifier: &Verifier<'_>,
-    ) -> Result<Vec<u8>, Reason> {
+    ) -> Result<(Basis, Vec<u8>), Reason> {
         let last = ClientFinal::parse(message).ok_or(Reason::Malformed)?;
         // Older versions of librdkafka put their own nonce in front a second time.
         let repeated = last
@@ -175,7 +185,10 @@ impl Challenged {
             (false, _) => Err(Reason::UnknownUser),
             (true, false) => Err(Reason::WrongPassword),
             (true, true) if !self.is_own_id => Err(Reason::OtherUser),
-            (true, true) => Ok(credential.server_final(hash, &transcript).into_bytes()),
+            (true, true) => {
+                let last = credential.server_final(hash, &transcript).into_bytes();
+                Ok((Basis::Scram(hash, Box::new(credential)), last))
+            }
         }
     }
 }
@@ -193,7 +206,7 @@ fn verify_password(message: &[u8], verifier: &Verifier<'_>) -> Result<Step, Reas
     let message = plain::Message::parse(message).ok_or(Reason::Malformed)?;
     let result = match verifier.passwords.verify(message.user, message.password) {
         Ok(()) if !is_own(message.authorization_id, message.user) => Err(Reason::OtherUser),
-        result => result.map(|()| Vec::new()),
+        result => result.map(|()| (Basis::Fixed, Vec::new())),
     };
     Ok(verdict(message.user, result))
 }
@@ -208,6 +221,7 @@ fn verify_token(message: &[u8], verifier: &Verifier<'_>) -> Result<Step, Reason>
     let identity = Identity {
         user: claims.subject,
         lifetime: Some(claims.lifetime),
+        basis: Basis::Token(claims.key),
     };
     Ok(Step::Accepted(identity, Vec::new()))
 }
@@ -216,12 +230,19 @@ fn is_own(authorization_id: &str, user: &str) -> bool {
     authorization_id.is_empty() || authorization_id == user
 }
 
-fn verdict(user: &str, result: Result<Vec<u8>, Reason>) -> Step {
+fn verdict(user: &str, result: Result<(Basis, Vec<u8>), Reason>) -> Step {
     let user = user.to_owned();
     match result {
-        Ok(last) => {
+        Ok((basis, last)) => {
             let lifetime = None;
-            Step::Accepted(Identity { user, lifetime }, last)
+            Step::Accepted(
+                Identity {
+                    user,
+                    lifetime,
+                    basis,
+                },
+                last,
+            )
         }
         Err(reason) => {
             let user = Some(user);

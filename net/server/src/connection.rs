@@ -12,6 +12,7 @@ use types::{Monotonic, Principal};
 use wire::api::{Api, ApiKey};
 
 use crate::clients::Clients;
+use crate::error::LoginError;
 use crate::liveness::Liveness;
 use crate::memory::{Budget, Charge};
 use crate::metrics::Metrics;
@@ -70,6 +71,25 @@ pub(crate) struct Connection<S> {
     pub(crate) request_began: Cell<Monotonic>,
     /// The waits of that request.
     pub(crate) stopwatch: Stopwatch,
+}
+
+impl<S: Service> Connection<S> {
+    /// Ends the session if it has lost its right to be served, and then fails with the reason.
+    ///
+    /// The connection is drained and not aborted, because a user who changes their own password needs
+    /// the response. A waiting fetch returns no records, as after any other end of a session.
+    pub(crate) fn review(&self) -> Result<(), LoginError> {
+        let session = &self.session;
+        let reason = (session.revocation())
+            .or_else(|| session.has_lost_trust().then_some(LoginError::Untrusted))
+            .or_else(|| self.shared.service.objection(session));
+        let Some(reason) = reason else {
+            return Ok(());
+        };
+        session.revoke(reason);
+        self.liveness.drain();
+        Err(reason)
+    }
 }
 
 impl<S> Connection<S> {

@@ -1,6 +1,7 @@
 //! What a listener requires of its connections.
 
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use runtime::Cipher;
@@ -36,4 +37,10 @@ pub trait Encryption: fmt::Debug + Send + Sync {
     /// Returns the principal of a verified client certificate, or `None` if SASL provides the
     /// principal. The error says why the client is rejected.
     fn principal(&self, certificate: &[u8]) -> Result<Option<Principal>, String>;
+
+    /// Returns the time until a verified client certificate expires, if it does.
+    fn lifetime(&self, certificate: &[u8]) -> Option<Duration>;
+
+    /// Returns a number that changes after a certificate has left the trust store.
+    fn withdrawals(&self) -> u64;
 }

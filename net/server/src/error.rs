@@ -84,7 +84,7 @@ impl fmt::Display for RequestSummary {
     }
 }
 
-/// The reason that SASL ends a connection.
+/// The reason that authentication ends a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     /// The client was rejected, which is already in the audit log.
@@ -100,6 +100,12 @@ pub enum LoginError {
     TooManyAttempts,
     #[error("the client's SASL session has expired, and it did not authenticate again")]
     Expired,
+    #[error("the client's password has been changed or removed, or its token's key withdrawn")]
+    Withdrawn,
+    #[error("the client's certificate has expired, or a certificate has left the trust store")]
+    Untrusted,
+    #[error("the cluster has ACLs, but this node has no authorizer: set authorizer.class.name")]
+    NoAuthorizer,
     #[error("the client did not finish its re-authentication in time")]
     RenewalTimedOut,
     #[error("the client's user has its share of connections.max")]
@@ -222,12 +228,13 @@ impl Error {
                 HeaderError::UnknownKey { .. } => "unknown_key",
                 HeaderError::UnknownVersion { .. } => "unknown_version",
             },
-            Self::Login(LoginError::Expired)
+            Self::Login(LoginError::Expired | LoginError::Withdrawn | LoginError::Untrusted)
             | Self::Refused {
                 refusal: Refusal::SessionExpired,
                 ..
             } => "session_expired",
-            Self::Refused { .. } | Self::Login(LoginError::TooManyConnections) => "refused",
+            Self::Refused { .. }
+            | Self::Login(LoginError::TooManyConnections | LoginError::NoAuthorizer) => "refused",
             Self::Tls(_) | Self::TlsAbandoned => "tls",
             Self::Unauthenticated(Ended::TimedOut) => "authentication_timeout",
             Self::Unauthenticated(Ended::Evicted) => "evicted",

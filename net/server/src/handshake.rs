@@ -4,7 +4,7 @@ use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
 
 use bytes::Bytes;
 use runtime::{Chunk, ChunkWriter, FrameReader, Pacer, Pacing};
-use types::{ByteCount, Principal};
+use types::{ByteCount, Monotonic, Principal};
 
 use crate::endpoint::Encryption;
 use crate::error::{Error, ProxyError};
@@ -19,7 +19,26 @@ const HANDSHAKE_RECORD: u8 = 22;
 /// A fatal `unexpected_message` alert, by which clients recognize a TLS listener.
 const ALERT: &[u8] = &[21, 3, 3, 0, 2, 2, 10];
 
-/// Encrypts a new connection, and returns the principal of the client's certificate, if any.
+/// A client's verified certificate.
+#[derive(Clone, Debug)]
+pub struct ClientCertificate {
+    /// `None` if SASL provides the principal.
+    pub principal: Option<Principal>,
+    expires: Option<Monotonic>,
+    /// The value of [`Encryption::withdrawals`] before the certificate was verified.
+    withdrawals: u64,
+}
+
+impl ClientCertificate {
+    /// Returns false once the certificate has expired, or the trust store has lost any certificate.
+    /// A client that is still trusted proves that with a new handshake.
+    pub fn is_trusted_by(&self, encryption: &dyn Encryption) -> bool {
+        self.withdrawals == encryption.withdrawals()
+            && self.expires.is_none_or(|end| runtime::now() < end)
+    }
+}
+
+/// Encrypts a new connection, and returns the client's certificate, if any.
 ///
 /// The caller must race this against [`Ticket::ended`]. A client that closes without sending
 /// anything, such as a health probe, fails with [`Error::Io`].
@@ -29,7 +48,7 @@ pub async fn handshake(
     writer: &mut ChunkWriter,
     ticket: &Ticket,
     pacer: &Pacer,
-) -> Result<Option<Principal>, Error> {
+) -> Result<Option<ClientCertificate>, Error> {
     // A silent connection gets no TLS state.
     let bytes = reader.peek_bytes().await?;
     match bytes.first().copied() {
@@ -44,14 +63,20 @@ pub async fn handshake(
     }
     let holds = |received: ByteCount| ticket.charge(ByteCount(STATE_SIZE.0 + received.0));
     let pacing = Pacing::InBackground(pacer);
+    let withdrawals = encryption.withdrawals();
     let done = runtime::paced_handshake(reader, writer, encryption.cipher()?, pacing, holds);
     done.await.map_err(|error| match error.kind() {
         UnexpectedEof | ConnectionReset | BrokenPipe => Error::TlsAbandoned,
         _ => Error::Tls(error.to_string()),
     })?;
     ticket.charge(STATE_SIZE);
-    match reader.peer_credential() {
-        Some(certificate) => encryption.principal(&certificate).map_err(Error::Tls),
-        None => Ok(None),
-    }
+    let Some(certificate) = reader.peer_credential() else {
+        return Ok(None);
+    };
+    let lifetime = encryption.lifetime(&certificate);
+    Ok(Some(ClientCertificate {
+        principal: encryption.principal(&certificate).map_err(Error::Tls)?,
+        expires: lifetime.map(|it| runtime::now().after(it)),
+        withdrawals,
+    }))
 }

@@ -89,7 +89,7 @@ pub use clients::{ClientKey, ClientLoad, Clients, Grouping, Rates};
 pub use endpoint::{Encryption, Endpoint};
 pub use error::{Error, LoginError, ProxyError, Refusal, RequestSummary};
 pub use first_batches::FirstBatches;
-pub use handshake::handshake;
+pub use handshake::{ClientCertificate, handshake};
 pub use ip_range::{InvalidIpRange, IpRange};
 pub use listener::{Acceptor, AcceptorMetrics};
 pub use metrics::{ApiMetrics, Metrics};

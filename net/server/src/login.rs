@@ -73,7 +73,7 @@ pub(crate) async fn renew<S: Service>(
     let now = runtime::now();
     let is_allowed = connection.session.login().is_some_and(|login| {
         let is_due = |renewed: Monotonic| now.since(renewed) >= RENEWAL_INTERVAL_MIN;
-        login.expires.is_some() && login.renewed.is_none_or(is_due)
+        connection.session.expires().is_some() && login.renewed.is_none_or(is_due)
     });
     if message.header.key != ApiKey::SaslHandshake || !is_allowed {
         refuse(connection, &message).await?;
@@ -283,11 +283,11 @@ impl<'a, S: Service> Dialog<'a, S> {
         let ends = [limit.map(|it| now.after(it)), token_end];
         let expires = ends.into_iter().flatten().min();
         session.set_principal(principal);
-        session.set_login(Login {
-            mechanism,
-            expires,
-            renewed: self.earlier.map(|_| handshake.received),
-        });
+        let renewed = self.earlier.map(|_| handshake.received);
+        let login = Login { mechanism, renewed };
+        session.set_login(login, identity.basis.clone(), expires);
+        // The credential may have been withdrawn while the result was held back.
+        self.connection.review()?;
         self.authenticator.report_success(session, mechanism.name());
         if let Some(ticket) = &self.connection.ticket {
             ticket.finish();

@@ -57,6 +57,7 @@ pub(crate) async fn read_requests<S: Service>(
     reader: &mut FrameReader,
 ) -> Result<ReadEnd, Error> {
     let session = &connection.session;
+    connection.review()?;
     if session.endpoint().needs_login
         && session.login().is_none()
         && Box::pin(login::authenticate(connection, reader)).await? == LoginEnd::Abandoned
@@ -78,7 +79,10 @@ pub(crate) async fn read_requests<S: Service>(
             Either::Left(()) if reader.has_frame() => {
                 Box::pin(next_frame(connection, reader)).await
             }
-            Either::Left(()) => return Ok(ReadEnd::Stopped),
+            Either::Left(()) => {
+                let revocation = session.revocation();
+                return revocation.map_or(Ok(ReadEnd::Stopped), |it| Err(it.into()));
+            }
         };
         let Some((frame, charge)) = frame? else {
             return Ok(ReadEnd::ByClient);
@@ -157,7 +161,7 @@ async fn dispatch<S: Service>(
         return Ok(login_frame(&frame));
     }
     if session.has_expired() {
-        return Err(LoginError::Expired.into());
+        return Err(session.revocation().unwrap_or(LoginError::Expired).into());
     }
     session.note_request(header.client_id.as_deref());
     let api = header.key.api();

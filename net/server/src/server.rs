@@ -309,6 +309,19 @@ impl<S: Service> Server<S> {
         metrics
     }
 
+    /// Returns a function that at once ends every session to which the service objects.
+    pub fn reviewer(&self) -> Box<dyn Fn()> {
+        // The service keeps the function, and the connections keep the service.
+        let connections = Rc::downgrade(&self.connections);
+        Box::new(move || {
+            if let Some(connections) = connections.upgrade() {
+                connections.for_each_open(|connection| {
+                    let _reported_by_reader = connection.review();
+                });
+            }
+        })
+    }
+
     /// Aborts the connections that are waiting for a response.
     pub fn abort_waiting(&self) {
         self.connections.for_each_open(|connection| {
@@ -393,8 +406,13 @@ async fn encrypt<S: Service>(
     let shaking = pin!(handshake(&**tls, reader, writer, ticket, pacer));
     match runtime::race(stopping, shaking).await {
         Either::Left(_) => Err(Error::Shutdown),
-        Either::Right(principal) => {
-            if let Some(principal) = principal? {
+        Either::Right(certificate) => {
+            let Some(certificate) = certificate? else {
+                return Ok(());
+            };
+            let principal = certificate.principal.clone();
+            session.set_certificate(certificate);
+            if let Some(principal) = principal {
                 session.set_principal(principal);
                 if let Some(authenticator) = connection.shared.service.authenticator() {
                     authenticator.report_success(session, CERTIFICATE_LOGIN);
@@ -545,7 +563,8 @@ async fn linger(reader: &mut FrameReader) {
     let _timed_out = runtime::timeout(LINGER_MAX, discard).await;
 }
 
-/// Periodically aborts connections that have timed out.
+/// Periodically aborts connections that have timed out, and ends sessions that have lost their
+/// credentials.
 async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>>) {
     let mut options = shared.options.clone();
     let shortest = [
@@ -564,6 +583,7 @@ async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>
         let pressure = shared.budget.pressure();
         options.idle_timeout = shared.idle_timeout.get();
         connections.for_each_open(|connection| {
+            let _reported_by_reader = connection.review();
             connection
                 .liveness
                 .sample_progress(now, &connection.traffic);

@@ -36,7 +36,7 @@ use wire::frame::Part;
 use wire::primitive::Writer;
 
 use crate::authenticator::Authenticator;
-use crate::error::Refusal;
+use crate::error::{LoginError, Refusal};
 use crate::reservation::ResponseBudget;
 use crate::session::Session;
 
@@ -72,6 +72,12 @@ pub trait Service: 'static {
     /// Called once when a connection whose handler has called [`Session::report_end`] sends no more
     /// requests. Its deferred replies may still be running.
     fn connection_ended(&self, _session: &Session) {}
+
+    /// Returns the reason if a session must end. The server asks when a connection arrives or logs
+    /// in, once a second, and when [`crate::Server::reviewer`] is called.
+    fn objection(&self, _session: &Session) -> Option<LoginError> {
+        None
+    }
 
     /// Returns what checks SASL credentials. Without it, no client of a SASL listener is served.
     fn authenticator(&self) -> Option<&dyn Authenticator> {

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use runtime::Stopwatch;
-use sasl::Mechanism;
+use sasl::{Basis, Mechanism};
 use types::{ClientId, Monotonic, Principal, ShardId};
 
 use crate::endpoint::Endpoint;
+use crate::error::LoginError;
 use crate::first_batches::FirstBatches;
+use crate::handshake::ClientCertificate;
 use crate::rejected_batches::RejectedBatches;
 use crate::usage::Usage;
 
@@ -34,6 +36,11 @@ pub struct Session {
     is_forwarded: bool,
     principal: RefCell<Principal>,
     login: Cell<Option<Login>>,
+    basis: RefCell<Basis>,
+    certificate: RefCell<Option<Box<ClientCertificate>>>,
+    /// The end of the session, which a revocation moves into the past.
+    expires: Cell<Option<Monotonic>>,
+    revocation: Cell<Option<LoginError>>,
     client_id: RefCell<ClientId>,
     client_id_raw: RefCell<String>,
     software: RefCell<Option<ClientSoftware>>,
@@ -57,7 +64,6 @@ pub struct Session {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Login {
     pub(crate) mechanism: Mechanism,
-    pub(crate) expires: Option<Monotonic>,
     /// The start of the latest re-authentication.
     pub(crate) renewed: Option<Monotonic>,
 }
@@ -80,6 +86,10 @@ impl Session {
             is_forwarded: false,
             principal: RefCell::default(),
             login: Cell::new(None),
+            basis: RefCell::new(Basis::Fixed),
+            certificate: RefCell::new(None),
+            expires: Cell::new(None),
+            revocation: Cell::new(None),
             client_id: RefCell::new(ClientId::sanitised("")),
             client_id_raw: RefCell::new(String::new()),
             software: RefCell::new(None),
@@ -187,13 +197,43 @@ impl Session {
         self.login.get()
     }
 
-    pub(crate) fn set_login(&self, login: Login) {
+    pub(crate) fn set_login(&self, login: Login, basis: Basis, expires: Option<Monotonic>) {
         self.login.set(Some(login));
+        self.basis.replace(basis);
+        if self.revocation().is_none() {
+            self.expires.set(expires);
+        }
     }
 
-    /// Returns the end of the SASL session, if it has one.
+    /// Returns the credential of the SASL login. Do not hold the borrow across an `await`.
+    pub fn basis(&self) -> Ref<'_, Basis> {
+        self.basis.borrow()
+    }
+
+    pub(crate) fn set_certificate(&self, certificate: ClientCertificate) {
+        self.certificate.replace(Some(Box::new(certificate)));
+    }
+
+    /// Returns whether the client has presented a certificate that no longer counts.
+    pub(crate) fn has_lost_trust(&self) -> bool {
+        let certificate = self.certificate.borrow();
+        let both = certificate.as_ref().zip(self.endpoint().tls.as_ref());
+        both.is_some_and(|(certificate, tls)| !certificate.is_trusted_by(&**tls))
+    }
+
+    /// Ends the session for good.
+    pub(crate) fn revoke(&self, reason: LoginError) {
+        self.revocation.set(Some(reason));
+        self.expires.set(Some(Monotonic::ZERO));
+    }
+
+    pub(crate) fn revocation(&self) -> Option<LoginError> {
+        self.revocation.get()
+    }
+
+    /// Returns the end of the session, if it has one.
     pub fn expires(&self) -> Option<Monotonic> {
-        self.login.get()?.expires
+        self.expires.get()
     }
 
     /// Returns whether the client must authenticate again. Only a session with an end reads the

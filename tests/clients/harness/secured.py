@@ -66,6 +66,7 @@ class Files:
         return str(self.directory / name)
 
     def write(self, name, text):
+        (self.directory / name).touch(0o600)
         (self.directory / name).write_text(text)
         return self[name]
 

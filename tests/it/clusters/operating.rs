@@ -55,7 +55,7 @@ fn doctor_reports_which_nodes_are_reachable() {
     let mut nodes = Nodes::start("cluster-doctor", 3);
     let scratch = Scratch::new("doctor-of-a-cluster");
     let path = |name: &str| scratch.path().join(name);
-    std::fs::write(path("secret"), "a shared secret\n").unwrap();
+    std::fs::write(path("secret"), SECRET).unwrap();
     let (data, secret, voters) = (path("data"), path("secret"), nodes.voters());
     let config = format!(
         "data.dir = {data:?}\nquorum.voters = \"{voters}\"\ncluster.secret.file = {secret:?}\n"

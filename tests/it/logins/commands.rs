@@ -88,3 +88,24 @@ fn the_client_authenticates_again_before_its_session_ends() {
         Ok::<_, client::Error>(())
     });
 }
+
+#[test]
+fn a_session_ends_with_its_password_but_the_change_gets_its_response() {
+    let node = Secured::start("login-withdrawn", &[]);
+    let admin = node.login("admin", "SCRAM-SHA-512");
+    let session = |user| {
+        let mut caller = node.caller();
+        log_in(&mut caller, &scram(Hash::Sha512, user, user)).unwrap();
+        caller
+    };
+    node.run_ok(
+        &format!("user add dave {admin}"),
+        format!("{PASSWORD}dave").as_bytes(),
+    );
+    let [mut own, mut dave] = ["admin", "dave"].map(session);
+    node.run_ok(&format!("user remove dave {admin}"), b"");
+    assert!(!is_served(&mut dave) && is_served(&mut own));
+    node.await_log(1, "password has been changed or removed");
+    node.run_ok(&format!("user add admin {admin}"), b"another password");
+    assert!(!is_served(&mut own));
+}

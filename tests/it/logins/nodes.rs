@@ -3,18 +3,31 @@
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
+use crate::support::acls::AUTHORIZER;
 use crate::support::logins::Secured;
-use crate::support::riverrun;
+use crate::support::{Node, riverrun};
 
 #[test]
-fn a_node_warns_about_secret_files_that_other_users_can_read() {
+fn secret_files_that_other_users_can_read_stop_only_a_new_cluster() {
     let mut node = Secured::reserve("nodes-files", 1);
     node.encrypt();
     let secret = node.write("secret", &"a".repeat(64));
     node.set(&[&format!("cluster.secret.file={secret}")]);
-    let path = |name| node.files.path().join(name);
+    let files = node.files.path().to_owned();
+    let path = |name| files.join(name);
     for (name, mode) in [("node.pem", 0o644), ("secret", 0o640), ("users", 0o604)] {
         set_permissions(path(name), Permissions::from_mode(mode)).unwrap();
+    }
+    for name in ["node.pem", "users"] {
+        node.spawn_with(1, &[]);
+        let line = node.nodes.await_failure(1, "a new cluster does not start");
+        assert!(line.ends_with(name), "{line}");
+        set_permissions(path(name), Permissions::from_mode(0o600)).unwrap();
+    }
+    node.start_all();
+    node.nodes.stop(1);
+    for name in ["node.pem", "users"] {
+        set_permissions(path(name), Permissions::from_mode(0o644)).unwrap();
     }
     node.spawn_with(1, &[]);
     for name in ["node.pem", "users"] {
@@ -35,7 +48,7 @@ fn report(node: &Secured, command: &[&str], toml: &str) -> serde_json::Value {
 }
 
 #[test]
-fn doctor_warns_about_secret_files_that_other_users_can_read() {
+fn doctor_and_serve_refuse_a_new_standalone_node_whose_secrets_other_users_can_read() {
     let node = Secured::reserve("nodes-doctor", 1);
     let (secret, users) = (node.write("secret", "a"), node.write("users", "a:b"));
     set_permissions(&secret, Permissions::from_mode(0o640)).unwrap();
@@ -50,8 +63,49 @@ fn doctor_warns_about_secret_files_that_other_users_can_read() {
         .filter(|it| it["name"] == "file permissions")
         .collect();
     assert_eq!(checks.len(), 1, "{report}");
-    assert!(checks[0]["ok"] == true && checks[0]["warning"] == true);
-    assert!(checks[0]["detail"].as_str().unwrap().ends_with(&users));
+    assert!(checks[0]["ok"] == false && checks[0].to_string().contains(&users));
+    let file = node.write("node.toml", &toml);
+    let output = riverrun("serve --config").arg(file).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(
+        !output.status.success() && error.contains(&users),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_node_that_has_lost_a_protection_starts_only_if_a_setting_turns_it_off() {
+    let mut files = Secured::reserve("nodes-lost", 1);
+    files.encrypt();
+    let path = |name| files.files.path().join(name).display().to_string();
+    let keystore = format!("ssl.keystore.location={}", path("node.pem"));
+    let truststore = format!("ssl.truststore.location={}", path("ca.pem"));
+    let tls = ["listen=SSL://127.0.0.1:0", &keystore, &truststore];
+    let data = format!("data.dir={}", files.data(1).display());
+    let node = |settings: &[&str]| Node::serve().set(&data).set("cores=1").settings(settings);
+    let runs = |settings: &[&str]| {
+        let node = node(settings).spawn();
+        node.await_log(" ready");
+        assert!(node.terminate().0.success());
+    };
+    let refusal = |settings: &[&str]| {
+        let mut command = vec!["config", "check", "--set", &data];
+        command.extend(settings.iter().flat_map(|it| ["--set", it]));
+        let warnings = report(&files, &command, "")["warnings"].to_string();
+        assert!(warnings.contains("would not start here"), "{warnings}");
+        let mut node = node(settings).spawn();
+        let line = node.await_log("this node last ran with");
+        assert!(!node.await_exit().success());
+        line
+    };
+    let (required, no_acls) = ("ssl.client.auth=required", "authorizer.class.name=");
+    runs(&[&tls[..], &[required, AUTHORIZER]].concat());
+    assert!(refusal(&[&tls[..], &[required]].concat()).contains("an authorizer"));
+    assert!(refusal(&[&tls[..], &[no_acls]].concat()).contains("client certificates"));
+    assert!(refusal(&["listen=127.0.0.1:0", no_acls]).contains("TLS or SASL"));
+    runs(&[&tls[..], &[no_acls, "ssl.client.auth=none"]].concat());
+    runs(&["listen=PLAINTEXT://127.0.0.1:0"]);
+    runs(&["listen=127.0.0.1:0"]);
 }
 
 #[test]
@@ -62,7 +116,10 @@ fn a_node_and_config_check_warn_about_files_that_may_admit_too_many() {
     let keys = node.write("chain.pem", &(read("node.pem") + &read("ca.pem")));
     let authority = node.write("trusted.pem", &read("ca.pem"));
     let secret = "a".repeat(64);
-    let labelled = node.write("labelled", &format!("the-secret-of-production\n{secret}"));
+    let labelled = node.write(
+        "labelled",
+        &format!("the-secret-of-the-production-cluster\n{secret}"),
+    );
     let secret = node.write("secret", &secret);
     let users = node.write("first", "admin:b");
     let settings = |trusted: &str, secret: &str, users: &str| {

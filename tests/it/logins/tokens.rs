@@ -10,6 +10,7 @@ use wire::messages::sasl_authenticate;
 
 use crate::support::logins::{Secured, handshake, is_served, log_in};
 use crate::support::tokens::{Key, RULES, bearer};
+use crate::support::wait_for;
 
 /// The document that a provider serves, and the requests that it has received.
 type Provider = Arc<Mutex<(Value, Vec<String>)>>;
@@ -63,6 +64,27 @@ fn a_new_key_is_fetched_on_demand_but_not_for_every_unknown_one() {
     let header = |key: &Key| Secret::new(format!("Bearer {}", key.token("kafka")));
     assert_eq!(node.get("/metrics", Some(&header(&new))).0, 200);
     assert_eq!(node.get("/metrics", Some(&header(&old))).0, 401);
+}
+
+#[test]
+fn a_session_ends_when_the_key_of_its_token_is_withdrawn() {
+    let (old, new) = (Key::new("old"), Key::new("new"));
+    let both = json!({"keys": [old.set()["keys"][0], new.set()["keys"][0]]});
+    let (url, provider) = serve(both);
+    let location = format!("sasl.oauthbearer.jwks.endpoint.url={url}");
+    let refresh = "sasl.oauthbearer.jwks.endpoint.refresh.ms=20";
+    let node = Secured::start(
+        "tokens-withdrawn",
+        &[&RULES[..], &[&location, refresh]].concat(),
+    );
+    let [mut withdrawn, mut kept] = [&old, &new].map(|key| {
+        let mut caller = node.caller();
+        log_in(&mut caller, &bearer(key.token("kafka"))).unwrap();
+        caller
+    });
+    provider.lock().unwrap().0 = new.set();
+    wait_for("the session to end", || !is_served(&mut withdrawn));
+    assert!(is_served(&mut kept));
 }
 
 #[test]

@@ -108,7 +108,7 @@ impl Secured {
     /// Writes a file and returns its path.
     pub(crate) fn write(&self, name: &str, text: &str) -> String {
         let path = self.files.path().join(name);
-        std::fs::write(&path, text).unwrap();
+        super::write_private(&path, text);
         path.display().to_string()
     }
 

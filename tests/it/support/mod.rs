@@ -27,5 +27,5 @@ pub(crate) use caller::Caller;
 pub(crate) use node::{Node, NodeBuilder};
 pub(crate) use port::Port;
 pub(crate) use process::riverrun;
-pub(crate) use scratch::Scratch;
+pub(crate) use scratch::{Scratch, write_private};
 pub(crate) use wait::{DEADLINE, equal, such_that, wait_for};

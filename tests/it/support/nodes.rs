@@ -10,7 +10,7 @@ use super::process::output_with_input;
 use super::{Node, NodeBuilder, Port, Scratch, equal, riverrun, such_that, wait_for};
 
 /// The cluster's shared secret.
-pub(crate) const SECRET: &str = "a shared secret";
+pub(crate) const SECRET: &str = "the secret that the nodes of a test share";
 
 /// Nodes 1 to N of a cluster. Running nodes are killed on drop.
 pub(crate) struct Nodes {
@@ -24,7 +24,7 @@ impl Nodes {
     /// Reserves ports for `count` nodes without starting them.
     pub(crate) fn reserve(name: &str, count: usize) -> Self {
         let scratch = Scratch::new(name);
-        std::fs::write(scratch.path().join("secret"), format!("{SECRET}\n")).unwrap();
+        super::write_private(scratch.path().join("secret"), &format!("{SECRET}\n"));
         std::fs::write(scratch.path().join("node.toml"), "cores = 1\n").unwrap();
         let ports = (0..count).map(|_| (Port::reserve(), Port::reserve()));
         Self {

@@ -1,5 +1,6 @@
 //! Directories for the data of a test.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -33,4 +34,10 @@ pub(crate) fn copy_directory(from: &Path, to: &Path) {
     let mut copying = Command::new("cp");
     copying.args(["-a", "--sparse=always"]).args([from, to]);
     assert!(copying.status().unwrap().success());
+}
+
+/// Writes a file that only its owner can read, as a node requires of its secrets.
+pub(crate) fn write_private(path: impl AsRef<Path>, text: &str) {
+    std::fs::write(&path, text).unwrap();
+    std::fs::set_permissions(path, PermissionsExt::from_mode(0o600)).unwrap();
 }

@@ -369,6 +369,9 @@ pub(crate) async fn delete_topics(
     let body: delete_topics::Request = decode(request)?;
     let deadline = deadline(request, body.timeout_ms);
     let requested = to_delete(body);
+    if !context.shard.config.deletes_topics {
+        return refuse_deletions(requested, request.version);
+    }
     let duplicates = repeated(requested.iter().map(key));
     let parse = |topic: &delete_topics::Topic| {
         let reference = reference(context, topic)?;
@@ -441,6 +444,28 @@ async fn refuse_needed(
             *topic = Err((*code, Some(text.clone())));
         }
     }
+}
+
+/// Builds the response for `delete.topic.enable=false`. As in Kafka, it does not depend on the
+/// client's permissions or on whether the topics exist.
+fn refuse_deletions(requested: Vec<delete_topics::Topic>, version: i16) -> HandlerResult {
+    // Older clients do not know the specific code.
+    let code = if version < 3 {
+        ErrorCode::InvalidRequest
+    } else {
+        ErrorCode::TopicDeletionDisabled
+    };
+    let results = requested.into_iter().map(|it| delete_topics::TopicResult {
+        name: it.name,
+        topic_id: it.topic_id,
+        error_code: code.code(),
+        error_message: Some("Topic deletion is disabled.".to_owned()),
+    });
+    let response = delete_topics::Response {
+        responses: distinct(results.collect(), |it| (it.name.clone(), it.topic_id)),
+        ..Default::default()
+    };
+    respond(&response, version, outcome([code.code()]))
 }
 
 fn log_deletion(context: &RequestContext<'_>, request: &Request, topic: &str, id: TopicId) {

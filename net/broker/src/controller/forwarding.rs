@@ -26,6 +26,7 @@ use super::error::ControlError;
 use crate::api::{
     Caller, HandlerResult, RequestContext, error_text, outcome, quota_client_id, respond,
 };
+use crate::mutants::{Mutant, is_on};
 use crate::shard::Shard;
 
 /// The timeout for requests that do not specify one. By default, clients wait 30 seconds for a
@@ -196,6 +197,12 @@ fn prepare(config: &NodeConfig, request: &Request) -> Option<(Bytes, Monotonic)>
                 body = topics.encode(request.version).ok()?.into_bytes();
             }
             after(topics.timeout_ms)
+        }
+        // The controller may allow what this node's own handler refuses.
+        ApiKey::DeleteTopics
+            if !config.deletes_topics && !is_on(Mutant::DisabledDeletionForwarded) =>
+        {
+            return None;
         }
         ApiKey::DeleteTopics => after(decoded::<delete_topics::Request>(request)?.timeout_ms),
         ApiKey::CreatePartitions => {

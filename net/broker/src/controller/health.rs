@@ -144,6 +144,13 @@ impl BrokerHealth {
     fn wants_fence(&self) -> bool {
         (self.health.hung_shard().is_some() && !is_on(Mutant::HungShardKeepsLease))
             || (self.is_deaf() && !is_on(Mutant::DeafBrokerKeepsLease))
+            || (self.config.is_broker()
+                && self.overlooks_acls()
+                && !is_on(Mutant::LeadsWithoutAuthorizer))
+    }
+
+    fn overlooks_acls(&self) -> bool {
+        self.config.overlooks_acls(&self.controller.image())
     }
 
     fn cannot_persist(&self) -> bool {
@@ -169,6 +176,11 @@ impl BrokerHealth {
             let reason = "it receives no metadata, because the controller cannot connect to its \
                           cluster.listen";
             return Some(Cause::NoMetadata.of(node, reason));
+        }
+        if self.overlooks_acls() {
+            let reason = "the cluster has ACLs, but this node has no authorizer, so it serves no \
+                          client: set authorizer.class.name, and restart it";
+            return Some(Cause::NoAuthorizer.of(node, reason));
         }
         let directories = self.config.data_dirs.iter().enumerate().rev();
         let conditions = directories.map(|(index, path)| (self.disk(index), path.display()));

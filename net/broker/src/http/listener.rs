@@ -79,9 +79,22 @@ impl Site {
             Ok(visit) => visit,
             Err(refusal) => return Ok((refusal, Held::default())),
         };
-        if visit.visitor.is_some() {
-            ticket.finish();
+        let Some(visitor) = visit.visitor.clone() else {
+            return self.build(request, visit).await;
+        };
+        ticket.finish();
+        let built = self.build(request, visit).await?;
+        // A query can take a minute, in which its credential may be withdrawn.
+        if peer.has_lost_trust(self.tls.as_deref()) {
+            return Err(io::ErrorKind::PermissionDenied.into());
         }
+        Ok(match visitor.review(self.pages.shard()) {
+            Ok(()) => built,
+            Err(refusal) => (refusal, Held::default()),
+        })
+    }
+
+    async fn build(&self, request: &HttpRequest, visit: Visit) -> io::Result<(Response, Held)> {
         match within(STEP_TIMEOUT, self.page(request, visit)).await? {
             (Page::Ready(response), memory) => Ok((response, (memory, None))),
             (Page::Console(query, visitor), _) => {

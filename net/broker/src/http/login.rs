@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use config::NodeConfig;
-use sasl::Reason;
-use server::CERTIFICATE_LOGIN;
+use sasl::{Basis, Reason};
+use server::{CERTIFICATE_LOGIN, ClientCertificate, Encryption};
 use types::{Monotonic, Principal};
 
 use super::protocol::{Credentials, HttpRequest, Response, UNAUTHORIZED};
 use crate::api::Caller;
 use crate::api::audit::{self, ADMIN_LISTENER};
-use crate::security::{AdminLogin, Logins};
+use crate::security::{AdminLogin, Logins, objection};
 use crate::shard::Shard;
 
 /// Every request is a login, so a repeated one gets an audit line only this often.
@@ -26,8 +26,19 @@ const RECENT_MAX: usize = 1_000;
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
     pub(super) is_encrypted: bool,
-    /// The principal of the client's certificate.
-    pub(super) certificate: Option<Principal>,
+    pub(super) certificate: Option<ClientCertificate>,
+}
+
+impl Peer {
+    fn principal(&self) -> Option<&Principal> {
+        self.certificate.as_ref()?.principal.as_ref()
+    }
+
+    /// Returns whether the client has presented a certificate that no longer counts.
+    pub(super) fn has_lost_trust(&self, tls: Option<&dyn Encryption>) -> bool {
+        let both = self.certificate.as_ref().zip(tls);
+        both.is_some_and(|(certificate, tls)| !certificate.is_trusted_by(tls))
+    }
 }
 
 /// Returns whether the admin port requires a login. It must not be a way around what the Kafka
@@ -39,10 +50,22 @@ pub(super) fn is_login_required(config: &NodeConfig) -> bool {
 }
 
 /// A client that may use the admin port.
+#[derive(Clone)]
 pub(super) struct Visitor {
     pub(super) caller: Caller,
     /// The time at which the client's token expires, if it has one.
     pub(super) expires: Option<Monotonic>,
+    basis: Basis,
+}
+
+impl Visitor {
+    /// Fails with a response if this client must no longer be served.
+    pub(super) fn review(&self, shard: &Shard) -> Result<(), Response> {
+        let reason = objection(shard, self.caller.principal.name(), &self.basis);
+        reason.map_or(Ok(()), |it| {
+            Err(Response::text("403 Forbidden", format!("{it}\n")))
+        })
+    }
 }
 
 /// An accepted credential.
@@ -50,6 +73,7 @@ struct Login {
     principal: Principal,
     scheme: &'static str,
     expires: Option<Monotonic>,
+    basis: Basis,
 }
 
 /// The logins that already have an audit line in the current interval.
@@ -81,12 +105,17 @@ pub(super) async fn identify(
     peer: &Peer,
 ) -> Result<Visitor, Response> {
     let (config, address) = (&shard.config, peer.address.ip());
-    let visitor = |principal, expires| Visitor {
-        caller: Caller::of(config, principal, address),
-        expires,
+    let visitor = |principal, expires, basis| {
+        let caller = Caller::of(config, principal, address);
+        let visitor = Visitor {
+            caller,
+            expires,
+            basis,
+        };
+        visitor.review(shard).map(|()| visitor)
     };
     if !is_login_required(config) {
-        return Ok(visitor(Principal::ANONYMOUS, None));
+        return visitor(Principal::ANONYMOUS, None, Basis::Fixed);
     }
     if !shard.is_ready() {
         // The users and ACLs are not known yet.
@@ -101,19 +130,20 @@ pub(super) async fn identify(
     let rules = AdminLogin {
         shard,
         logins,
-        has_certificate: peer.certificate.is_some(),
+        has_certificate: peer.principal().is_some(),
     };
-    let login = match (&request.authorization, &peer.certificate) {
+    let login = match (&request.authorization, peer.principal()) {
         (Some(header), _) => authenticate(&rules, header.expose(), peer.address).await?,
         (None, Some(principal)) if rules.accepts_certificate_alone() => Login {
             principal: principal.clone(),
             scheme: CERTIFICATE_LOGIN,
             expires: None,
+            basis: Basis::Fixed,
         },
         (None, _) => return Err(Response::text(UNAUTHORIZED, "this page needs a login\n")),
     };
     recent.audit(&login, peer.address);
-    Ok(visitor(login.principal, login.expires))
+    visitor(login.principal, login.expires, login.basis)
 }
 
 /// Checks an `Authorization` header, within the same limits as a SASL login.
@@ -126,12 +156,15 @@ async fn authenticate(
     let (scheme, user, result) = match &credentials {
         Some(Credentials::Basic { user, password }) => {
             let checked = rules.check_password(user, password).await;
-            let checked = checked.map(|()| (user.clone(), None));
+            let checked = checked.map(|basis| (user.clone(), None, basis));
             ("Basic", Some(&**user), checked)
         }
         Some(Credentials::Bearer(token)) => {
             let claims = rules.check_token(token).await;
-            let checked = claims.map(|it| (it.subject, Some(runtime::now().after(it.lifetime))));
+            let checked = claims.map(|it| {
+                let expires = runtime::now().after(it.lifetime);
+                (it.subject, Some(expires), Basis::Token(it.key))
+            });
             ("Bearer", None, checked)
         }
         None => ("HTTP", None, Err(Reason::Malformed)),
@@ -143,17 +176,18 @@ async fn authenticate(
             return Err(Response::text("503 Service Unavailable", text + "\n"));
         }
     }
-    let counted = result.as_ref().map_or(user, |(user, _)| Some(user));
+    let counted = result.as_ref().map_or(user, |(user, ..)| Some(user));
     let Some(wait) = rules.count(peer.ip(), counted, result.is_err()) else {
         let text = "too many failed logins from this address\n";
         return Err(Response::text("429 Too Many Requests", text));
     };
     runtime::sleep(wait).await;
     let failed = |_| Response::text(UNAUTHORIZED, "authentication failed\n");
-    let (user, expires) = result.map_err(failed)?;
+    let (user, expires, basis) = result.map_err(failed)?;
     Ok(Login {
         principal: Principal::user(&user),
         scheme,
         expires,
+        basis,
     })
 }

@@ -23,6 +23,7 @@ use super::services::Services;
 use super::{config_warnings, settings};
 use crate::partition::Partition;
 use crate::replication::{IsrChanges, announce_offline};
+use crate::security::may_end_sessions;
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
 use crate::transactions::start_sweeping;
 
@@ -42,6 +43,11 @@ pub(super) fn apply_change(
         applier.restore(image.clone());
     }
     applier.apply(&change.records, change.leader);
+    if (change.image.is_some() || change.records.iter().any(may_end_sessions))
+        && let Some(review) = services.review_sessions.get()
+    {
+        review();
+    }
     config_warnings::log(shard, &change.records);
     shard.on_metadata_applied(change.leader);
     let remainder = applier.remainder.take();

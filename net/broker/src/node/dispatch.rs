@@ -5,7 +5,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::Queue;
-use server::{Admitting, Arrival, Authenticator, Pass, Refusal, Reply, Request, Service, Session};
+use server::{
+    Admitting, Arrival, Authenticator, LoginError, Pass, Refusal, Reply, Request, Service, Session,
+};
 use types::ShardId;
 use wire::api::ApiKey;
 
@@ -42,9 +44,12 @@ impl Service for Handlers {
     async fn call(&self, session: &Rc<Session>, request: Request) -> Reply {
         let is_early =
             mutants::is_on(Mutant::ServesBeforeMetadata) && request.key == ApiKey::Metadata;
-        if request.key != ApiKey::ApiVersions && !is_early {
+        if request.key != ApiKey::ApiVersions && !is_early && !self.shard.is_ready() {
             // Until the metadata is loaded, every topic would appear to be missing.
             self.shard.ready().await;
+            if session.has_expired() {
+                return Reply::Close(Refusal::SessionExpired);
+            }
         }
         if request.admitted.is_some() || self.has_quotas() {
             // Boxed, like the futures in `serve`.
@@ -103,6 +108,10 @@ impl Service for Handlers {
 
     fn connection_ended(&self, session: &Session) {
         self.services.shares.disconnect(session);
+    }
+
+    fn objection(&self, session: &Session) -> Option<LoginError> {
+        security::objection(&self.shard, session.principal().name(), &session.basis())
     }
 
     fn authenticator(&self) -> Option<&dyn Authenticator> {

@@ -277,6 +277,9 @@ async fn bootstrap_or_join(
     let content = match discover_cluster(&transport.calls, &transport.service, id).await {
         StartMode::Bootstrap => {
             Box::pin(check_unused(data.layout().path())).await?;
+            if let Some(weakness) = &transport.dialer.settings().weakness {
+                return Err(StartError::Security(weakness.clone()));
+            }
             let content = LogContent::founded_by(id);
             log.replace(&content).await?;
             tracing::info!(cluster = %data.cluster_id(), "bootstrapped a new cluster");

@@ -96,7 +96,7 @@ pub enum StartError {
     },
     #[error(transparent)]
     Certificates(#[from] CertificateError),
-    /// The SASL settings of a listener cannot be used.
+    /// The security settings cannot be used, or would leave the cluster open.
     #[error("{0}")]
     Security(String),
     #[error(transparent)]

@@ -54,6 +54,7 @@ use crate::mutants::{Mutant, is_on};
 use crate::repair::{watch_old_logs, watch_refetch_notes};
 use crate::replication::restored::{self, standalone_start};
 use crate::replication::{Conditions, start_replication};
+use crate::security::check_protections;
 use crate::shard::{OpenParams, Placement, Shard, ShardMesh, ShardRequest, ShardResponse};
 
 /// The time for which a node keeps responding after its controlled shutdown.
@@ -398,6 +399,7 @@ async fn open_logs(
     let mut data = DataDirs::open(first, plan.config.first_data_dir().1).await?;
     let image = driver.opening_image();
     check_tiering(&image, &plan.config)?;
+    check_protections(&plan.config, &image).map_err(|it| StartError::Security(it.to_owned()))?;
     let previous_epoch = image.broker(shard.node()).map(|it| it.epoch);
     let mut known = known_logs(&image, shard.node());
     let newest_log = data.scan_logs(&mut known).await?;

@@ -44,6 +44,8 @@ pub(super) struct Services {
     /// Set once the shard's server exists.
     pub(super) unauthenticated: OnceCell<Unauthenticated>,
     pub(super) idle_timeout: OnceCell<Rc<Cell<Duration>>>,
+    /// Ends the sessions that the metadata no longer allows.
+    pub(super) review_sessions: OnceCell<Box<dyn Fn()>>,
     pub(super) clients: OnceCell<Rc<Clients>>,
     pub(super) sharded_clients: Sharded<Clients>,
     /// Set only on shard 0, once it listens.
@@ -99,6 +101,7 @@ impl Services {
                 sharded_certificates: Sharded::new(mesh, |it| of(it).certificates()),
                 unauthenticated: OnceCell::new(),
                 idle_timeout: OnceCell::new(),
+                review_sessions: OnceCell::new(),
                 clients: OnceCell::new(),
                 sharded_clients: Sharded::new(mesh, |it| {
                     of(it).clients.get().cloned().unwrap_or_default()

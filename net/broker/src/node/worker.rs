@@ -68,6 +68,7 @@ impl Worker {
         let server = Server::new(Rc::clone(&handlers), server_options(&shard.config));
         set_once(&services.unauthenticated, server.unauthenticated().clone());
         set_once(&services.idle_timeout, Rc::clone(server.idle_timeout()));
+        set_once(&services.review_sessions, server.reviewer());
         set_once(&services.clients, Rc::clone(server.clients()));
         set_once(&services.logins.pacer, server.pacer().clone());
         Self {

@@ -31,6 +31,8 @@ pub struct ClusterSettings {
     pub(crate) failures_max: Option<NonZeroU32>,
     /// The protections that every node needs, as nodes exchange them.
     pub(crate) safeguards: i32,
+    /// What is wrong with the node's secrets. It keeps the node from founding a cluster.
+    pub weakness: Option<String>,
 }
 
 /// The reason why the cluster settings are invalid.
@@ -112,6 +114,7 @@ impl ClusterSettings {
             secret: Secret::new(secret),
             version_max: wire::cluster::VERSION_MAX,
             safeguards: config.safeguards(),
+            weakness: None,
             encrypts_records: (config.cluster_encrypts_records)
                 .unwrap_or_else(|| config.security.has_tls_listener()),
             is_secured: config.has_authorizer()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::SaslConfig;
 use sasl::jwks::KeySet;
 use sasl::scram::Hash;
-use sasl::{Attempt, Mechanism, Reason, jwt};
+use sasl::{Attempt, Basis, Mechanism, Reason, jwt};
 
 use super::logins::Logins;
 use crate::shard::Shard;
@@ -32,14 +32,14 @@ impl AdminLogin<'_> {
 
     /// Checks a password in the clear with every enabled mechanism. It does the same work for a
     /// right password as for a wrong one.
-    pub(crate) async fn check_password(&self, user: &str, password: &str) -> Result<(), Reason> {
+    pub(crate) async fn check_password(&self, user: &str, password: &str) -> Result<Basis, Reason> {
         let hashes = Hash::ALL.into_iter().filter(|&it| self.has_scram(it));
         let scram = (self.logins).check_scram(self.shard, hashes.collect(), user, password);
         let mut result = scram.await;
         for (_, config) in self.listeners() {
             let plain = config.passwords.verify(user, password);
             if plain.is_ok() || result == Err(Reason::UnknownUser) {
-                result = plain;
+                result = plain.map(|()| Basis::Fixed);
             }
         }
         result

@@ -3,6 +3,7 @@
 //! A helper thread rereads the stores. Shards only take the lock to clone the current version.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub struct ListenerTls {
     /// `None` if SASL provides the principal.
     rules: Option<MappingRules>,
     current: Mutex<Arc<ServerTls>>,
+    /// The number of reloads that have taken a certificate out of the trust store.
+    withdrawals: AtomicU64,
     /// Held during a reload, so that an older content cannot replace a newer one.
     seen: Mutex<Seen>,
 }
@@ -157,6 +160,7 @@ impl ListenerTls {
                 client_auth,
                 rules: (!has_sasl).then(|| scope.mapping_rules()).transpose()?,
                 current: Mutex::new(Arc::new(current)),
+                withdrawals: AtomicU64::new(0),
                 seen: Mutex::new(Seen {
                     contents,
                     problem: None,
@@ -237,7 +241,12 @@ impl ListenerTls {
         let contents = StoreContents::read(&self.settings)?;
         if contents != *known {
             let changed = ServerTls::new(&self.settings, &contents, self.client_auth, tls::now())?;
+            let is_kept = |it: &Certificate| changed.trusted().contains(it);
+            let keeps_all = self.current().trusted().iter().all(is_kept);
             *lock(&self.current) = Arc::new(changed);
+            // A handshake that reads the new number must also get the new store.
+            self.withdrawals
+                .fetch_add((!keeps_all).into(), Ordering::SeqCst);
             *known = contents;
             self.announce("reloaded the certificates");
         }
@@ -248,6 +257,18 @@ impl ListenerTls {
 impl Encryption for ListenerTls {
     fn cipher(&self) -> io::Result<Box<dyn Cipher>> {
         self.current().cipher()
+    }
+
+    fn lifetime(&self, certificate: &[u8]) -> Option<Duration> {
+        // A certificate is valid until the end of its last second.
+        let seconds = Certificate::parse(certificate)?
+            .not_after
+            .saturating_sub(tls::now());
+        Some(Duration::from_secs(u64::try_from(seconds).unwrap_or(0) + 1))
+    }
+
+    fn withdrawals(&self) -> u64 {
+        self.withdrawals.load(Ordering::SeqCst)
     }
 
     fn principal(&self, certificate: &[u8]) -> Result<Option<Principal>, String> {

@@ -111,7 +111,7 @@ impl KeySource {
         let location = &self.origin;
         match location.read().await.map(|json| KeySet::parse(&json)) {
             Ok(Ok(keys)) => {
-                let keys = Some(Arc::new(keys));
+                let keys = Some(Arc::new(keys.succeeding(&self.keys().unwrap_or_default())));
                 if self.failure.take().is_some() || keys != self.keys() {
                     tracing::info!(%location, "loaded the OAuth key set");
                     self.keys.replace(keys);

@@ -15,7 +15,9 @@ use config::{KeyLocation, NodeConfig, SaslConfig};
 use runtime::{Pacer, Queue, Semaphore};
 use sasl::jwks::KeySet;
 use sasl::scram::{Credential, Hash};
-use sasl::{Attempt, Attempts, Mechanism, Reason, Rejection, ServerExchange, Step, Verifier};
+use sasl::{
+    Attempt, Attempts, Basis, Mechanism, Reason, Rejection, ServerExchange, Step, Verifier,
+};
 use server::{Authenticator, LoginFuture, LoginPolicy, Session};
 use types::ShardId;
 
@@ -79,10 +81,6 @@ impl Logins {
             let creating = first_users::create(Rc::clone(shard), Rc::clone(controller), passwords);
             shard.tasks.spawn(Queue::Background, creating);
         }
-        if !shard.config.has_authorizer() {
-            let warning = warn_about_unenforced_acls(Rc::clone(shard));
-            shard.tasks.spawn(Queue::Background, warning);
-        }
         Ok(())
     }
 
@@ -111,7 +109,7 @@ impl Logins {
         hashes: Vec<Hash>,
         user: &str,
         password: &str,
-    ) -> Result<(), Reason> {
+    ) -> Result<Basis, Reason> {
         await_users(shard).await;
         let _permit = self.hashing.acquire(1).await;
         let stored = |hash| (hash, stored_credential(&shard.image(), user, hash));
@@ -127,9 +125,12 @@ impl Logins {
                 let invented = Credential::invented(*hash, &[], "");
                 (credential.as_ref().unwrap_or(&invented)).matches(*hash, &password)
             });
-            matching.count()
+            let basis = |(hash, credential): (_, Option<_>)| {
+                Some(Basis::Scram(hash, Box::new(credential?)))
+            };
+            matching.filter_map(basis).collect::<Vec<_>>()
         });
-        (matches.await > 0).then_some(()).ok_or(failure)
+        matches.await.pop().ok_or(failure)
     }
 
     /// Runs a signature check with a listener's key set, and again if a newer set may have the key.
@@ -216,18 +217,6 @@ async fn ask_key_source(
         ask(logins.key_source(&logins.config(listener)?.tokens.as_ref()?.keys)?).await
     });
     pending.await.await.ok()?
-}
-
-/// Warns once if the cluster has ACLs, which this node does not enforce.
-async fn warn_about_unenforced_acls(shard: Rc<Shard>) {
-    shard.ready().await;
-    while shard.image().acls().is_empty() {
-        shard.metadata_changed().await;
-    }
-    tracing::warn!(
-        "the cluster has ACLs, but this node has no authorizer, so its clients can read and write \
-         all of its partitions: set authorizer.class.name"
-    );
 }
 
 /// Authenticates the clients of the Kafka listeners.

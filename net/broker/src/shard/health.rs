@@ -38,6 +38,8 @@ pub(crate) enum Cause {
     SlowFollower,
     /// The object store lacks the cluster's claim. Only the node itself knows this.
     MissingClaim,
+    /// The cluster has ACLs, which the node would not enforce.
+    NoAuthorizer,
     /// The node keeps the log of a replica that a move has dropped. Only `cluster health` gets this
     /// as a fault of the node, because it cannot ask for one of the replica.
     KeptLog,
@@ -63,6 +65,7 @@ impl Cause {
             Self::BrokenLink => "broken_link",
             Self::SlowFollower => "slow_follower",
             Self::MissingClaim => "missing_claim",
+            Self::NoAuthorizer => "no_authorizer",
             Self::KeptLog => "kept_log",
             Self::FullListener => "full_listener",
             Self::OldLogs => "old_logs",

@@ -14,6 +14,7 @@ use crate::args::OutputFormat;
 use crate::failure::Failure;
 use crate::output::Report;
 use crate::table::{Align, Table};
+use crate::{protections, secret_files};
 
 /// Arguments of `riverrun config check`.
 #[derive(Debug, clap::Args)]
@@ -162,15 +163,17 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
         ambiguities,
     } = load(Some(&command.file), &command.set)?;
     // Run the same checks across keys as `serve` does.
-    ClusterSettings::read(&config)?;
+    let cluster = ClusterSettings::read(&config)?;
     let mut warnings: Vec<_> = Certificates::load(&config)?.warnings().collect();
     warnings.extend(ambiguities);
     warnings.extend(secret_warning(&config));
     warnings.extend(config.remote_store_warning().map(str::to_owned));
     warnings.extend(config.effect_warnings());
-    // This shell may lack the node's KAFKA_OPTS, so the file itself may still be right.
-    let refusal = check_logins(&config).err();
-    warnings.extend(refusal.map(|reason| format!("a node would not start here: {reason}")));
+    // This shell may lack the node's KAFKA_OPTS or its data, so the file itself may still be right.
+    let omission = protections::check(&config).err().map(|it| it.to_string());
+    let refusals = check_logins(&config).err().into_iter().chain(omission);
+    warnings.extend(secret_files::weakness(&config, cluster.as_ref()));
+    warnings.extend(refusals.map(|reason| format!("a node would not start here: {reason}")));
     let mut given: BTreeMap<&str, &str> = config.security.shown().collect_map();
     for (key, value) in config.all_given() {
         given.insert(key, value);

@@ -31,7 +31,7 @@ use crate::args::OutputFormat;
 use crate::config::{Loaded, is_properties, load, load_for_dev};
 use crate::failure::{Failure, print_stderr, stderr_message};
 use crate::output::counted;
-use crate::{console, port_owner, secret_files};
+use crate::{console, port_owner, protections, secret_files};
 
 /// Runs a node for development.
 pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
@@ -226,7 +226,7 @@ fn run_node(
     if !config.is_broker() {
         config.listen.clear();
     }
-    let cluster = ClusterSettings::read(&config)?.map(Arc::new);
+    let cluster = check_security(&config)?.map(Arc::new);
     let (listen, admin) = addresses::resolve_all(&config)?;
     check_places(&config, options)?;
     let _adopted = scratch::adopt(config.first_data_dir().0);
@@ -250,11 +250,7 @@ fn run_node(
     let logged = Arc::clone(&config);
     let observer = Arc::clone(readiness);
     let announce = move |milestone| {
-        // Log this only once listening, so that a failed start prints nothing but its error.
-        if matches!(milestone, Milestone::Listening { .. }) {
-            secret_files::warn(&logged);
-            logged.log_memory(shards);
-        }
+        note_start(&logged, shards, milestone);
         observer.observe(milestone);
         announce(&log, milestone);
         exit_if_due(&log, milestone);
@@ -291,6 +287,29 @@ fn run_node(
         }
         Some(error) => Err(error.into()),
     }
+}
+
+/// Logs and records what a node runs with. A failed start must print nothing but its error.
+fn note_start(config: &NodeConfig, shards: u16, milestone: Milestone) {
+    if matches!(milestone, Milestone::Listening { .. }) {
+        secret_files::warn(config);
+        config.log_memory(shards);
+    } else if milestone == Milestone::Ready {
+        protections::record(config);
+    }
+}
+
+/// Fails if the node would start open. Returns the settings of its cluster, if it has one.
+fn check_security(config: &NodeConfig) -> Result<Option<ClusterSettings>, Failure> {
+    protections::check(config)?;
+    let mut cluster = ClusterSettings::read(config)?;
+    let weakness = secret_files::weakness(config, cluster.as_ref());
+    match (&mut cluster, weakness) {
+        (Some(cluster), weakness) => cluster.weakness = weakness,
+        (None, Some(weakness)) if secret_files::founds_alone(config) => return Err(weakness.into()),
+        (None, _) => {}
+    }
+    Ok(cluster)
 }
 
 /// Ends the process at a milestone that cannot wait for the shards.

@@ -98,6 +98,8 @@ pub(crate) fn is_security_name(name: &str) -> bool {
 pub(crate) struct GivenSecurity {
     entries: BTreeMap<String, Entry>,
     pub(crate) jaas_file: Option<JaasFile>,
+    /// The names of Kafka's controller listeners, whose settings are not for clients.
+    pub(crate) controller_listeners: Vec<String>,
 }
 
 impl GivenSecurity {
@@ -150,6 +152,9 @@ impl GivenSecurity {
         for (name, mut entry) in entries {
             if let Some(why) = no_effect(&name, &security) {
                 security.ignore(ignored(&entry, why));
+                if self.is_for_clients(&name) && is_requirement(&name, &entry) {
+                    security.strays.push((name, entry));
+                }
                 continue;
             }
             let is_empty = entry.value.expose().trim().is_empty();
@@ -197,6 +202,11 @@ impl GivenSecurity {
             file.apply(&mut security)?;
         }
         Ok(security)
+    }
+
+    fn is_for_clients(&self, name: &str) -> bool {
+        let mut controllers = self.controller_listeners.iter();
+        !controllers.any(|it| name.starts_with(&listener_prefix(it)))
     }
 
     fn listeners(
@@ -248,6 +258,11 @@ const ALWAYS_MET: &[&str] = &[
     "principal.builder.class",
     "sasl.oauthbearer.jwt.validator.class",
 ];
+
+fn is_requirement(name: &str, entry: &Entry) -> bool {
+    let value = unquoted(entry.value.expose().trim());
+    name.ends_with(".ssl.client.auth") && value.eq_ignore_ascii_case("required")
+}
 
 fn ignored(entry: &Entry, why: &str) -> Ignored {
     Ignored {

@@ -8,6 +8,7 @@ mod given;
 mod jaas_file;
 mod keys;
 mod protocol;
+mod requirements;
 mod row;
 mod sasl_keys;
 mod settings;

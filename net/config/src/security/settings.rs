@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use tls::{ClientAuth, MappingRules};
 use types::Secret;
 
-use super::keys::find;
-use super::protocol::Protocol;
+use super::keys::{PROTOCOL_MAP, find};
+use super::protocol::{Protocol, parse_map};
 use super::row::SecurityKey;
 use crate::error::{Ignored, Location, NodeConfigError};
 use crate::key::normalized;
@@ -47,6 +47,8 @@ pub struct Security {
     /// Keyed by normalized name.
     entries: BTreeMap<String, Entry>,
     ignored: Vec<Ignored>,
+    /// The settings that require client certificates on a listener that the node does not have.
+    pub(super) strays: Vec<(String, Entry)>,
 }
 
 pub(super) fn listener_prefix(name: &str) -> String {
@@ -72,6 +74,17 @@ impl Security {
 
     pub(super) fn insert(&mut self, name: String, entry: Entry) {
         self.entries.insert(name, entry);
+    }
+
+    /// Returns the settings by normalized name.
+    pub(super) fn entries(&self) -> &BTreeMap<String, Entry> {
+        &self.entries
+    }
+
+    /// Returns whether `listener.security.protocol.map` has a listener.
+    pub(crate) fn is_mapped(&self, listener: &str) -> bool {
+        let map = self.node().text(PROTOCOL_MAP).map(parse_map);
+        matches!(map, Some(Ok(map)) if map.contains_key(listener))
     }
 
     pub(super) fn ignore(&mut self, ignored: Ignored) {
@@ -142,13 +155,17 @@ impl Security {
 
     /// Returns whether a listener asks for client certificates.
     pub fn client_auth(&self, listener: &ListenerSecurity) -> ClientAuth {
+        let scope = self.client_auth_scope(listener);
+        scope.map_or(ClientAuth::None, |it| it.client_auth())
+    }
+
+    /// Returns the settings in which a TLS listener looks for `ssl.client.auth`.
+    pub(super) fn client_auth_scope(&self, listener: &ListenerSecurity) -> Option<Scope<'_>> {
         match listener.protocol {
-            Protocol::Ssl => self.listener(&listener.name).client_auth(),
-            // Kafka has always ignored the key without a prefix here, and configurations rely on it.
-            Protocol::SaslSsl => self
-                .scope(vec![listener_prefix(&listener.name)])
-                .client_auth(),
-            Protocol::Plaintext | Protocol::SaslPlaintext => ClientAuth::None,
+            Protocol::Ssl => Some(self.listener(&listener.name)),
+            // Kafka ignores the key without a prefix here, so clients may have no certificates.
+            Protocol::SaslSsl => Some(self.scope(vec![listener_prefix(&listener.name)])),
+            Protocol::Plaintext | Protocol::SaslPlaintext => None,
         }
     }
 

@@ -19,6 +19,7 @@ fn properties(lines: &str) -> Result<NodeConfig, NodeConfigError> {
 fn the_most_specific_prefix_wins() {
     let config = properties(
         "ssl.client.auth=Required
+         listener.name.sasl_ssl.ssl.client.auth=none
          ssl.keystore.location=/all
          listener.name.sasl_ssl.ssl.keystore.location=/own
          connections.max.reauth.ms=1h
@@ -141,7 +142,7 @@ fn settings_without_an_effect_are_reported() {
             "cluster.secret.file",
         ),
         (
-            "listener.name.in-1.ssl.client.auth=required",
+            "listener.name.in-1.ssl.client.auth=requested",
             "no listener that uses TLS",
         ),
     ] {

@@ -3,6 +3,7 @@
 mod compose;
 mod kafka;
 mod precedence;
+mod protections;
 mod reading;
 mod remote;
 mod secrets;

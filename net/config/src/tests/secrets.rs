@@ -249,10 +249,22 @@ fn an_address_without_a_name_is_refused_if_settings_promise_a_protection() {
             let error = refused.unwrap_err();
             assert!(error.contains("has no name"), "{protection}: {error}");
         }
+        for text in [
+            ConfigText::Properties(b""),
+            ConfigText::Toml(b""),
+            ConfigText::Toml(b"listen='h:1,SASL_SSL://h:2'"),
+        ] {
+            let error = load(text, &[], &[protection]).unwrap_err();
+            assert!(error.contains("has no name"), "{protection}: {error}");
+        }
+        let mutual = "ssl.client.auth=required";
         for accepted in [
-            &["listen=h:1", "listen=PLAINTEXT://h:1"][..],
-            &["listen=h:1,SASL_SSL://h:2"],
-            &["listen=h:1", "listener.security.protocol.map=PLAINTEXT:SSL"],
+            &["listen=h:1", "listen=PLAINTEXT://h:1,SSL://h:2", mutual][..],
+            &[
+                "listen=h:1",
+                "listener.security.protocol.map=PLAINTEXT:SSL",
+                mutual,
+            ],
             &["listen=h:1", "process.roles=controller"],
         ] {
             NodeConfig::parse("", &[accepted, &[protection]].concat()).unwrap();
@@ -261,6 +273,7 @@ fn an_address_without_a_name_is_refused_if_settings_promise_a_protection() {
     for text in [
         "listeners=SASL_PLAINTEXT://h:1,h:2",
         "listeners=h:2,SSL://h:1",
+        "listen=h:2,SASL_PLAINTEXT://h:1",
         "listeners=h:1\nsecurity.inter.broker.protocol=SASL_PLAINTEXT",
     ] {
         let error = properties(text, &[]).unwrap_err();
@@ -435,7 +448,7 @@ proptest! {
 #[test]
 fn a_path_or_a_placeholder_may_be_named_after_a_secret() {
     let text = format!(
-        "config.providers=env\nconfig.providers.env.class={ENV_CLASS}
+        "listeners=PLAINTEXT://:1\nconfig.providers=env\nconfig.providers.env.class={ENV_CLASS}
          ssl.keystore.location=/run/ssl.keystore.key/ssl.keystore.key.pem
          sasl.jaas.config=a.B required ssl.truststore.password=b;
          ssl.key.password=${{env:ssl.key.password}}"

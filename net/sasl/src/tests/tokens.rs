@@ -38,7 +38,10 @@ fn es512_is_verified() {
     let keys = json!({"keys": [{"kty": "EC", "crv": "P-521", "x": base64(x), "y": base64(y)}]});
     let keys = KeySet::parse(keys.to_string().as_bytes()).unwrap();
     let signature = pair.sign(&SystemRandom::new(), b"a").unwrap();
-    let verify = |message| keys.verify("ES512", None, message, signature.as_ref());
+    let verify = |message| {
+        keys.verify("ES512", None, message, signature.as_ref())
+            .map(drop)
+    };
     assert_eq!(
         [verify(b"a"), verify(b"b")],
         [Ok(()), Err(Reason::Signature)]

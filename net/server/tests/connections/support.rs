@@ -192,6 +192,14 @@ impl Encryption for FakeTls {
     fn principal(&self, _: &[u8]) -> Result<Option<Principal>, String> {
         Ok(None)
     }
+
+    fn lifetime(&self, _: &[u8]) -> Option<Duration> {
+        None
+    }
+
+    fn withdrawals(&self) -> u64 {
+        0
+    }
 }
 
 /// A server and its acceptor, all on the current shard.

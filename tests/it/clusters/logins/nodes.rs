@@ -6,11 +6,11 @@ use wire::cluster::{Challenge, Hello, VERSION_MIN, decode, encode};
 use wire::messages as m;
 
 use crate::support::acls::AUTHORIZER;
-use crate::support::logins::{Secured, log_in, plain, scram};
+use crate::support::logins::{PASSWORD, Secured, is_served, log_in, plain, scram};
 use crate::support::nodes::Nodes;
 use crate::support::raw::Raw;
 use crate::support::requests::{creation, metadata, msg};
-use crate::support::{Caller, Port};
+use crate::support::{Caller, Port, wait_for};
 
 #[test]
 fn a_broker_without_an_authorizer_cannot_vouch_for_its_clients() {
@@ -54,6 +54,36 @@ fn a_broker_without_an_authorizer_cannot_vouch_for_its_clients() {
         b"",
     );
     cluster.await_log(2, "the cluster has ACLs, but this node has no authorizer");
+    wait_for("the session to end", || !is_served(&mut bob));
+    let header = sasl::oauth::basic_authorization("bob", &format!("{PASSWORD}bob"));
+    for path in ["/metrics", "/api/records?topic=a"] {
+        let (status, page) = cluster.get_from(2, "", path, Some(&header));
+        assert!(status == 403 && page.contains("no authorizer"), "{page}");
+    }
+    cluster.nodes.kill(2);
+    std::fs::remove_dir_all(cluster.data(2)).unwrap();
+    cluster.spawn_with(2, &["process.roles=broker", &listen]);
+    cluster
+        .nodes
+        .await_failure(2, "set authorizer.class.name and super.users");
+}
+
+#[test]
+fn a_short_secret_founds_no_cluster_but_keeps_an_existing_one_running() {
+    let mut cluster = Secured::reserve("nodes-short", 1);
+    let file = cluster.write("secret", "short");
+    cluster.set(&[&format!("cluster.secret.file={file}")]);
+    cluster.spawn_with(1, &[]);
+    cluster
+        .nodes
+        .await_failure(1, "a new cluster does not start");
+    cluster.write("secret", &"a".repeat(64));
+    cluster.start_all();
+    cluster.nodes.stop(1);
+    cluster.write("secret", "short");
+    cluster.spawn_with(1, &[]);
+    cluster.await_log(1, "the cluster secret has fewer than 32 characters");
+    cluster.await_log(1, " ready");
 }
 
 #[test]
@@ -80,7 +110,7 @@ fn a_node_that_waits_for_its_quorum_refuses_the_unencrypted_version() {
     let is_refused = |nodes: &Nodes| {
         let voters = nodes.voters();
         let address = voters.split([',', '@']).nth(1).unwrap().parse().unwrap();
-        nodes.await_log(1, "the cluster secret has fewer than 32 characters");
+        nodes.await_log(1, "waiting for");
         let hello = Hello {
             node_id: 9,
             ..Hello::default()

@@ -37,6 +37,7 @@ mod defaults;
 mod empty_starts;
 mod error_codes;
 mod first_batches;
+mod protections;
 mod quotas;
 mod rebuilds;
 mod streams;

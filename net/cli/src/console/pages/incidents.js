@@ -44,6 +44,7 @@ const FAULTS = {
   broken_link: ["has a broken link", "Try large packets to the other node", "ping -M do -s 8972 OTHER_NODE"],
   slow_follower: ["is slow to replicate", "Check the latency of its links and disks", "iostat -x 1"],
   no_metadata: ["cannot be reached by other nodes", "Check the firewall for cluster.listen", "nft list ruleset"],
+  no_authorizer: ["has no authorizer", "Set authorizer.class.name, and restart it", "riverrun config check FILE"],
 };
 
 /** Names the transaction of a partition in a group's `held_back`. Only its producer identifies it for certain. */

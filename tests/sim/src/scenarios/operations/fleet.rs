@@ -147,6 +147,14 @@ impl Fleet {
 
     /// Returns a node's configuration. A running node keeps the addresses that it was started with.
     pub(super) fn config(&self, node: NodeId, has_voters: bool) -> NodeConfig {
+        self.config_with(node, has_voters, &security::SETTINGS)
+    }
+
+    pub(super) fn config_without_authorizer(&self, node: NodeId) -> NodeConfig {
+        self.config_with(node, true, &[])
+    }
+
+    fn config_with(&self, node: NodeId, has_voters: bool, authorizer: &[&str]) -> NodeConfig {
         let host = &self.hosts[&node];
         let mut voters = self.listed();
         let lists_more = voters == [node] || self.guide == Some(node);
@@ -167,7 +175,7 @@ impl Fleet {
             "log.retention.check.interval.ms=200".to_owned(),
         ]);
         if self.plan.has_acls {
-            settings.extend(security::SETTINGS.map(str::to_owned));
+            settings.extend(authorizer.iter().map(|&it| it.to_owned()));
             settings.extend(logins::settings(self.cluster.host(node)));
         }
         if has_voters && !self.plan.is_broker(node) {

@@ -2,7 +2,7 @@
 //! changes them.
 //!
 //! A node must accept exactly the passwords that `rules` requires it to know, apply the ACLs to the
-//! session, and serve nothing that is sent after the session has ended.
+//! session, and serve nothing that is sent after the session has ended or its password has gone.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::harness::broker::PORT;
 use crate::harness::context::ClientContext;
 use crate::harness::link::{Link, pause};
 
-const LOGIN_PORT: u16 = 9091;
+pub(crate) const LOGIN_PORT: u16 = 9091;
 
 const SESSION: Duration = Duration::from_secs(2);
 
@@ -50,6 +50,9 @@ pub(super) async fn probe(mut caller: Caller, node: NodeId) {
         let is_wrong = caller.rng.percent(15);
         match attempt(&mut caller, node, password, is_wrong, started).await {
             Some(true) if caller.rng.percent(25) => outstay(&mut caller, node, started).await,
+            Some(true) if caller.rng.percent(50) => {
+                stay(&mut caller, node, password.0, started).await;
+            }
             Some(_) => pause(&mut caller.rng, 1, 1_000).await,
             None => pause(&mut caller.rng, 1, 5).await,
         }
@@ -122,7 +125,7 @@ async fn attempt(
 }
 
 /// Returns whether the node accepts the credentials.
-async fn log_in(
+pub(crate) async fn log_in(
     context: &ClientContext,
     link: &mut Link,
     credentials: &Credentials,
@@ -146,6 +149,18 @@ async fn log_in(
                 return None;
             }
         }
+    }
+}
+
+/// Uses the latest session until the node ends it. A node that knows of a later change than the end
+/// of the session's password must not serve it.
+async fn stay(caller: &mut Caller, node: NodeId, password: usize, since: Monotonic) {
+    while let Some(horizon) = ask_acls(caller, node, since).await {
+        if let Err(what) = caller.state.rules.borrow().entries[password].check(true, horizon) {
+            let what = format!("node {node} still serves a session: {what}");
+            return caller.state.violate("logins", what);
+        }
+        pause(&mut caller.rng, 50, 200).await;
     }
 }
 

@@ -164,10 +164,39 @@ impl Run {
         Ok(())
     }
 
+    /// Starts a member with a file that lacks the authorizer, if the cluster has an ACL. It must exit
+    /// with an error rather than serve everyone.
+    fn start_unprotected(&mut self, node: NodeId) -> Checked {
+        if !self.state.rules.borrow().has_lasting_acl() {
+            return Ok(());
+        }
+        self.stop(node)?;
+        self.trace(&format!("node {node} starts without an authorizer"));
+        let broker = self.cluster.node(node);
+        broker.configure(self.fleet.config_without_authorizer(node));
+        broker.start(1);
+        broker.leave_down();
+        self.wait_until(HEALING_TIMEOUT, |run| {
+            let broker = run.cluster.node(node);
+            broker.is_ready() || !broker.host.is_running()
+        })?;
+        let failure = self.cluster.node(node).failure();
+        if !failure
+            .as_ref()
+            .is_some_and(|it| it.contains("no authorizer"))
+        {
+            let what = format!("node {node} lacks the authorizer, and its failure is {failure:?}");
+            return self.fail("nodes", what);
+        }
+        self.start(node);
+        self.heal()
+    }
+
     /// Starts a member without `quorum.voters`. It must exit with an error rather than serve
-    /// clients as a standalone node.
+    /// clients as a standalone node. Before that, it may start with another incomplete file.
     pub(super) fn start_alone(&mut self, node: NodeId) -> Checked {
         self.heal()?;
+        self.start_unprotected(node)?;
         // The quorum does not need the metadata of a node without a vote.
         let is_emptied = node.0 % 2 == 0 && !self.voters().contains(&node);
         self.stop(node)?;

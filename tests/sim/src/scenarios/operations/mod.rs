@@ -31,7 +31,8 @@
 //!   acknowledged before it started, or before a later change that it applies.
 //! - In those runs, clients also log in with SCRAM while passwords are set, replaced and deleted. A
 //!   node accepts exactly the passwords that it must know, applies the ACLs to the session, and
-//!   serves nothing that is sent after its end.
+//!   serves nothing that is sent after its end, or once it knows that the password has gone.
+//! - A node whose file lacks the authorizer does not start while the cluster has an ACL.
 //! - A restore loses records only as docs/decisions/0034-lost-metadata.md says at its end. A
 //!   node then reports the fork, the documented procedure heals the cluster, and replicas in an ISR
 //!   never differ and keep the records from before the copy.
@@ -61,6 +62,8 @@ mod security;
 mod state;
 mod workload;
 
+#[cfg(test)]
+pub(super) use logins::{LOGIN_PORT, log_in};
 #[cfg(test)]
 pub(super) use recovery::SWEEP_TIME;
 pub(crate) use scenario::run;

@@ -63,10 +63,27 @@ impl Rules {
         shown: &BTreeSet<String>,
         since: Monotonic,
     ) -> Result<(), String> {
-        let entries = || self.entries[..count].iter().filter(|it| it.kind == kind);
-        let seen = entries().filter(|it| shown.contains(&it.name));
-        let horizon = seen.map(|it| it.creation.sent).fold(since, Monotonic::max);
-        entries().try_for_each(|it| it.check(shown.contains(&it.name), horizon))
+        let horizon = self.horizon((kind, count), shown, since);
+        let mut entries = self.entries[..count].iter().filter(|it| it.kind == kind);
+        entries.try_for_each(|it| it.check(shown.contains(&it.name), horizon))
+    }
+
+    /// Returns the time before which the node that gave this response must know every change.
+    pub(super) fn horizon(
+        &self,
+        (kind, count): (Kind, usize),
+        shown: &BTreeSet<String>,
+        since: Monotonic,
+    ) -> Monotonic {
+        let entries = self.entries[..count].iter().filter(|it| it.kind == kind);
+        let seen = entries.filter(|it| shown.contains(&it.name));
+        seen.map(|it| it.creation.sent).fold(since, Monotonic::max)
+    }
+
+    /// Returns whether the cluster certainly has an ACL until the next change.
+    pub(super) fn has_lasting_acl(&self) -> bool {
+        let mut denies = self.entries.iter().filter(|it| it.kind == Kind::Deny);
+        denies.any(|it| it.creation.acknowledged.is_some() && it.deletion.is_none())
     }
 }
 

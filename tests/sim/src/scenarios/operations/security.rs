@@ -186,8 +186,12 @@ pub(super) async fn audit(mut caller: Caller, nodes: Vec<NodeId>) {
     }
 }
 
-/// Checks the ACLs that apply to the caller's connection to a node.
-pub(super) async fn ask_acls(caller: &mut Caller, node: NodeId, since: Monotonic) -> Option<()> {
+/// Checks the ACLs that apply to the caller's connection to a node. Returns the response's horizon.
+pub(super) async fn ask_acls(
+    caller: &mut Caller,
+    node: NodeId,
+    since: Monotonic,
+) -> Option<Monotonic> {
     let (count, names) = denied_topics(caller);
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let request = client::metadata::request(Some(&names), false);
@@ -196,14 +200,12 @@ pub(super) async fn ask_acls(caller: &mut Caller, node: NodeId, since: Monotonic
         .await?
         .topics;
     let denied = topics.into_iter().filter(|it| it.error_code == FORBIDDEN);
-    check(
-        caller,
-        node,
+    let (asked, denied) = (
         (Kind::Deny, count),
-        &denied.filter_map(|it| it.name).collect(),
-        since,
+        denied.filter_map(|it| it.name).collect(),
     );
-    Some(())
+    check(caller, node, asked, &denied, since);
+    Some(caller.state.rules.borrow().horizon(asked, &denied, since))
 }
 
 async fn ask(caller: &mut Caller, node: NodeId, since: Monotonic) -> Option<()> {

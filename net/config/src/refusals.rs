@@ -1,0 +1,114 @@
+//! Kafka's settings whose purpose is to refuse something. One that would have no effect stops the
+//! start, unless its value refuses nothing.
+
+use super::advice;
+use super::error::{Location, NodeConfigError};
+use super::kafka_sources::KafkaSetting;
+use super::node::NodeConfig;
+use super::protections::{AUTHORIZER, SWITCHES};
+use super::unused_keys::kafka_default;
+
+const NO_CLASSES: &str = "riverrun cannot load Java classes; remove it, and use ACLs and quotas";
+const NO_BOUNDS: &str = "a group's assignment interval has no bounds to configure; remove it";
+
+/// The settings that riverrun does not enforce, each with the remedy. Kafka's default is accepted.
+const UNENFORCED: &[(&str, &str)] = &[
+    ("alter.config.policy.class.name", NO_CLASSES),
+    ("client.quota.callback.class", NO_CLASSES),
+    ("create.topic.policy.class.name", NO_CLASSES),
+    (
+        "cordoned.log.dirs",
+        "only a whole broker can be closed to new replicas; remove it, and use `riverrun cluster drain`",
+    ),
+    ("group.consumer.max.assignment.interval.ms", NO_BOUNDS),
+    ("group.consumer.min.assignment.interval.ms", NO_BOUNDS),
+    ("group.share.max.assignment.interval.ms", NO_BOUNDS),
+    ("group.share.min.assignment.interval.ms", NO_BOUNDS),
+    (
+        "max.connection.creation.rate",
+        "only each address has such a limit; remove it, and set the quota connection_creation_rate",
+    ),
+    (
+        "max.connections.per.ip.overrides",
+        "it can only be set at runtime; remove it, and use `riverrun config set --brokers`",
+    ),
+];
+
+/// Fails if a setting that is about to be ignored would make Kafka refuse something.
+pub(super) fn check_ignored(setting: &KafkaSetting) -> Result<(), NodeConfigError> {
+    let (key, value) = (setting.key(), setting.value());
+    if value.is_empty() {
+        return Ok(());
+    }
+    check_spelling(setting.location, &setting.shown_name(), &key, value)?;
+    let is_unlimited = |max: i64| value.parse::<i64>() == Ok(max);
+    let remedy = match key.as_str() {
+        "group.coordinator.rebalance.protocols" => {
+            let has_consumer = setting.items().any(|it| it.eq_ignore_ascii_case("consumer"));
+            (!has_consumer).then_some("the consumer protocol cannot be turned off; add consumer")
+        }
+        "group.share.enable" => {
+            is_false(value).then_some("share groups cannot be turned off; remove it, and use ACLs")
+        }
+        "log.message.timestamp.difference.max.ms" => (!is_unlimited(i64::MAX)).then_some(
+            "use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
+        ),
+        key if key.starts_with("listener.name.") && key.contains(".max.connection") => {
+            (!is_unlimited(i32::MAX.into())).then_some(
+                "a listener has no limits of its own; use max.connections, or the quota connection_creation_rate",
+            )
+        }
+        key => {
+            let row = UNENFORCED.iter().find(|(name, _)| *name == key);
+            row.map(|&(_, remedy)| remedy).filter(|_| kafka_default(key) != Some(value))
+        }
+    };
+    remedy.map_or(Ok(()), |it| Err(setting.refused(it)))
+}
+
+/// Fails if the unknown key `key` was meant to turn a protection on. `name` is the setting's name
+/// for the message.
+pub(super) fn check_spelling(
+    location: Location,
+    name: &str,
+    key: &str,
+    value: &str,
+) -> Result<(), NodeConfigError> {
+    let protects = |it: &&str| *it == AUTHORIZER || SWITCHES.contains(it) && is_false(value);
+    let Some(meant) = advice::nearest_key(key).filter(protects) else {
+        return Ok(());
+    };
+    Err(NodeConfigError::Security {
+        location,
+        name: name.to_owned(),
+        why: format!("there is no such key; did you mean {meant}?"),
+    })
+}
+
+/// Fails if a variable asks for a protection that a node with a TOML file would lack, because such a
+/// node reads none of Kafka's variables.
+pub(super) fn check_unread(
+    variables: &[KafkaSetting],
+    config: &NodeConfig,
+) -> Result<(), NodeConfigError> {
+    let is_missed = |setting: &&KafkaSetting| {
+        let (key, value) = (setting.key(), setting.value());
+        match key.as_str() {
+            AUTHORIZER => config.given(AUTHORIZER).is_none(),
+            key if SWITCHES.contains(&key) => is_false(value) && config.given(key).is_none(),
+            key => {
+                key.ends_with("ssl.client.auth")
+                    && value.eq_ignore_ascii_case("required")
+                    && config.security.undecided_listeners().next().is_some()
+            }
+        }
+    };
+    let why = "Kafka's variables apply only to `serve` without a TOML file; set the key in \
+               riverrun's own configuration";
+    let missed = variables.iter().find(is_missed);
+    missed.map_or(Ok(()), |it| Err(it.refused(why)))
+}
+
+fn is_false(value: &str) -> bool {
+    value.eq_ignore_ascii_case("false")
+}

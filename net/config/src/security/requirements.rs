@@ -1,0 +1,71 @@
+//! Finds the settings that demand a certificate or a login, while clients would be served without.
+
+use super::keys::find;
+use super::protocol::Protocol;
+use super::settings::{ListenerSecurity, Security, listener_prefix};
+use crate::error::NodeConfigError;
+use crate::key::unquoted;
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+
+impl Security {
+    /// Returns the TLS listeners to which no value of `ssl.client.auth` applies.
+    pub(crate) fn undecided_listeners(&self) -> impl Iterator<Item = &ListenerSecurity> {
+        self.listeners().iter().filter(|it| {
+            let scope = self.client_auth_scope(it);
+            scope.is_some_and(|it| !it.has_client_auth())
+        })
+    }
+
+    /// Fails if a setting that should keep clients out does not reach the listeners.
+    pub(crate) fn check_requirements(&self) -> Result<(), NodeConfigError> {
+        let strays = self.strays.iter().map(|(name, entry)| (name, entry));
+        for (name, entry) in self.entries().iter().chain(strays) {
+            let Some((prefix, row)) = find(name) else {
+                continue;
+            };
+            let value = unquoted(entry.value.expose().trim());
+            let gap = match row.key.name {
+                CLIENT_AUTH if value.eq_ignore_ascii_case("required") && prefix != "admin." => self.certificate_gap(prefix),
+                "sasl.enabled.mechanisms" if !value.is_empty() && !self.authenticates() => {
+                    self.undecided_listeners().next().map(|it| {
+                        format!(
+                            "the listener {} has no SASL, and would serve clients without a login; use \
+                             SASL_SSL, or set ssl.client.auth=none",
+                            it.name
+                        )
+                    })
+                }
+                _ => None,
+            };
+            if let Some(why) = gap {
+                return Err(entry.error(why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes the clients that escape `ssl.client.auth=required` with this prefix.
+    fn certificate_gap(&self, prefix: &str) -> Option<String> {
+        let mut listeners = self.listeners().iter();
+        let own = listeners.find(|it| listener_prefix(&it.name) == prefix);
+        if !own.map_or_else(|| self.has_tls_listener(), |it| it.protocol.has_tls()) {
+            let why = "it applies to no listener that uses TLS, so no client would need a \
+                       certificate; use SSL or SASL_SSL, or remove it";
+            return Some(why.to_owned());
+        }
+        let open = self
+            .undecided_listeners()
+            .next()
+            .filter(|_| own.is_none())?;
+        let cause = if prefix.is_empty() && open.protocol == Protocol::SaslSsl {
+            "on a SASL_SSL listener, it counts only with the listener's prefix"
+        } else {
+            "this node has no client listener of that name"
+        };
+        let name = open.name.to_ascii_lowercase();
+        Some(format!(
+            "{cause}; set listener.name.{name}.{CLIENT_AUTH} to required or none"
+        ))
+    }
+}

@@ -1,0 +1,137 @@
+//! Tests that a setting whose purpose is to refuse something is enforced, or stops the start.
+
+use crate::{ConfigText, NodeConfig, Protection};
+
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+fn load(text: ConfigText<'_>, variables: &[(&str, &str)]) -> Result<NodeConfig, String> {
+    let variables: Vec<_> = variables
+        .iter()
+        .map(|&(name, it)| (name.into(), it.into()))
+        .collect();
+    let loaded = NodeConfig::load::<&str>(text, &variables, &[]);
+    loaded.map(|it| it.0).map_err(|it| it.to_string())
+}
+
+fn file(text: &str) -> Result<NodeConfig, String> {
+    load(ConfigText::Properties(text.as_bytes()), &[])
+}
+
+#[test]
+fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
+    for (key, strict, permissive) in [
+        ("create.topic.policy.class.name", "a.B", ""),
+        ("alter.config.policy.class.name", "a.B", ""),
+        ("client.quota.callback.class", "a.B", ""),
+        ("cordoned.log.dirs", "*", ""),
+        ("max.connection.creation.rate", "5", "2147483647"),
+        ("max.connections.per.ip.overrides", "10.0.0.1:0", ""),
+        ("listener.name.a.max.connections", "5", "2147483647"),
+        ("group.consumer.min.assignment.interval.ms", "5", "0"),
+        (
+            "group.coordinator.rebalance.protocols",
+            "classic",
+            "classic,consumer,share",
+        ),
+        ("group.share.enable", "false", "true"),
+        (
+            "log.message.timestamp.difference.max.ms",
+            "5",
+            "9223372036854775807",
+        ),
+        ("delete.topic.enabled", "false", "true"),
+        ("auto.create.topic.enable", "false", "true"),
+        ("super.users", "User:a", ""),
+        ("allow.everyone.if.no.acl.found", "false", "true"),
+        ("ssl.client.auth", "required", "none"),
+    ] {
+        let with = |value| file(&format!("listeners=PLAINTEXT://:1\n{key}={value}"));
+        let error = with(strict).unwrap_err();
+        assert!(error.contains(key), "{error}");
+        assert_eq!(with(permissive).err(), None, "{key}");
+    }
+}
+
+#[test]
+fn required_certificates_reach_every_tls_listener_that_has_no_setting_of_its_own() {
+    let general = "ssl.client.auth=required";
+    let exempt = "listener.name.sasl_ssl.ssl.client.auth=none";
+    let controller = "controller.listener.names=C\nlistener.name.c.ssl.client.auth=required";
+    for (listeners, lines, is_accepted) in [
+        ("SSL://:1", general, true),
+        ("SASL_SSL://:1", general, false),
+        ("SSL://:1,SASL_SSL://:2", general, false),
+        (
+            "SSL://:1,SASL_SSL://:2",
+            &format!("{general}\n{exempt}"),
+            true,
+        ),
+        (
+            "SSL://:1,SASL_SSL://:2",
+            "listener.name.ssl.ssl.client.auth=required",
+            true,
+        ),
+        (
+            "SASL_SSL://:1",
+            "listener.name.ssl.ssl.client.auth=required",
+            false,
+        ),
+        ("SASL_SSL://:1,C://:2", controller, true),
+        (
+            "PLAINTEXT://:1,SSL://:2",
+            "listener.name.plaintext.ssl.client.auth=required",
+            false,
+        ),
+        ("SSL://:1", "sasl.enabled.mechanisms=PLAIN", false),
+        (
+            "SSL://:1",
+            "sasl.enabled.mechanisms=PLAIN\nssl.client.auth=none",
+            true,
+        ),
+    ] {
+        let error = file(&format!("listeners={listeners}\n{lines}")).err();
+        assert_eq!(
+            error.is_none(),
+            is_accepted,
+            "{listeners} {lines}: {error:?}"
+        );
+    }
+}
+
+#[test]
+fn only_an_explicit_empty_value_turns_acls_off() {
+    let omits = |config: Result<NodeConfig, _>| config.unwrap().omits(Protection::Authorizer);
+    let unset = [
+        ("KAFKA_AUTHORIZER_CLASS_NAME", ""),
+        ("KAFKA_DELETE_TOPIC_ENABLE", ""),
+    ];
+    assert!(omits(file("")) && omits(load(ConfigText::None, &unset)));
+    assert!(!omits(file("authorizer.class.name=\nsuper.users=User:a")));
+    assert!(!omits(load(
+        ConfigText::Toml(b"authorizer.class.name = ''"),
+        &[]
+    )));
+    let text = format!("authorizer.class.name={AUTHORIZER}\ndelete.topic.enable=false");
+    let config = load(ConfigText::Properties(text.as_bytes()), &unset).unwrap();
+    assert!(config.has_authorizer() && !config.deletes_topics);
+}
+
+#[test]
+fn a_protection_in_a_variable_is_not_dropped_beside_a_toml_file() {
+    for (name, value, line) in [
+        (
+            "KAFKA_AUTHORIZER_CLASS_NAME",
+            AUTHORIZER,
+            "authorizer.class.name = ''",
+        ),
+        (
+            "KAFKA_DELETE_TOPIC_ENABLE",
+            "false",
+            "delete.topic.enable = false",
+        ),
+    ] {
+        let with = |text: &str| load(ConfigText::Toml(text.as_bytes()), &[(name, value)]).err();
+        assert!(with("").unwrap().contains(name));
+        assert_eq!(with(line), None);
+    }
+}
