@@ -133,7 +133,8 @@ fn a_node_without_its_metadata_starts_only_after_a_recovery() {
     assert_eq!(checked.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&checked.stdout).contains("has no metadata"));
     let recovered = run(&["recover-quorum", "--accept-data-loss", "--set", &setting]);
-    assert!(String::from_utf8_lossy(&recovered.stdout).contains("without topics"));
+    let printed = String::from_utf8_lossy(&recovered.stdout);
+    assert!(printed.contains("without topics"), "{recovered:?}");
     let (status, _) = Node::dev(scratch.path()).start().terminate();
     assert_eq!(status.code(), Some(0));
 }

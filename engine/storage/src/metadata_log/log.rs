@@ -112,6 +112,13 @@ impl MetadataLog {
         stored.is_ok_and(|it| it.bytes.iter().all(|&byte| byte == 0))
     }
 
+    /// Returns whether the log has a file. With only zeros in it, even [`Self::open_to_join`] founds a quorum.
+    pub async fn has_file(data_dir: &Path) -> bool {
+        let layout = Layout::new(data_dir.to_path_buf(), 0);
+        let path = log_path(&layout.metadata(), 0);
+        fs::exists(&path).await.unwrap_or(false)
+    }
+
     async fn open_or(
         layout: &Layout,
         member: VoterId,

@@ -33,11 +33,12 @@ pub fn inspect_directories(config: &NodeConfig) -> Pin<Box<dyn Future<Output = I
     })
 }
 
-/// Fails if a node without other voters has lost its metadata. Nothing is written.
+/// Fails if a node has lost its metadata, and would not ask other voters for it. Nothing is written.
 pub(super) async fn check_lone_node(config: &NodeConfig) -> Result<(), StartError> {
     let path = config.first_data_dir().0;
     let mut voters = config.quorum_voters.iter();
-    if voters.all(|it| it.node == config.node_id) && MetadataLog::is_missing(path).await {
+    let is_lone = voters.all(|it| it.node == config.node_id);
+    if MetadataLog::is_missing(path).await && (is_lone || MetadataLog::has_file(path).await) {
         check_unused(path).await?;
     }
     Ok(())

@@ -37,8 +37,11 @@ async fn recover(config: &Arc<NodeConfig>) -> Result<Recovered, StartError> {
     let (path, others) = config.first_data_dir();
     let data = DataDirs::open_first(path, others, config.node_id).await?;
     let id = VoterId::new(data.node(), data.directory_id().0);
+    let is_missing = MetadataLog::is_missing(path).await;
     let (log, content) = MetadataLog::open_to_join(data.layout(), id).await?;
-    if content.snapshot.membership == Membership::default() && content.entries.is_empty() {
+    let is_blank =
+        content.snapshot.membership == Membership::default() && content.entries.is_empty();
+    if is_missing || is_blank {
         if !DataDir::has_had_metadata(path).await? {
             return Err(StartError::NothingToRecover);
         }
