@@ -79,7 +79,7 @@ pub(crate) fn run(command: &User) -> Result<(), Failure> {
         } => {
             let password = read_password(name, password_file.as_deref())?;
             let hashes = hashes(*mechanism);
-            for &hash in &hashes {
+            for hash in own_last(&cluster, hashes.clone()) {
                 Admin::new(&mut cluster).set_credential(name, &password, hash, *iterations)?;
             }
             changed("set", name, &hashes)
@@ -116,7 +116,7 @@ fn remove(
     mechanism: Option<ScramMechanism>,
 ) -> Result<Report, Failure> {
     let mut deleted = Vec::new();
-    for hash in hashes(mechanism) {
+    for hash in own_last(cluster, hashes(mechanism)) {
         match Admin::new(cluster).delete_credential(name, hash) {
             Ok(()) => deleted.push(hash),
             Err(error) if refusal_code(&error) == Some(types::ErrorCode::ResourceNotFound) => {}
@@ -127,6 +127,7 @@ fn remove(
         let name = escape_control(name);
         return Err(format!("{name} has no such credential; see: riverrun user list").into());
     }
+    deleted.sort_by_key(|it| it.code());
     Ok(changed("deleted", name, &deleted))
 }
 
@@ -146,6 +147,14 @@ fn hashes(mechanism: Option<ScramMechanism>) -> Vec<Hash> {
         Some(ScramMechanism::Sha512) => vec![Hash::Sha512],
         None => Hash::ALL.to_vec(),
     }
+}
+
+/// Puts the mechanism of this command's login last. Each change is a request of its own, and users
+/// who change their own credential end their session with it.
+fn own_last(cluster: &Cluster, mut hashes: Vec<Hash>) -> Vec<Hash> {
+    let own = cluster.options().security.scram_hash();
+    hashes.sort_by_key(|&it| Some(it) == own);
+    hashes
 }
 
 fn iterations(text: &str) -> Result<u32, String> {

@@ -82,6 +82,14 @@ impl Security {
         self.sasl.is_some()
     }
 
+    /// Returns the hash of the SCRAM credential with which the client logs in, if it uses SCRAM.
+    pub fn scram_hash(&self) -> Option<sasl::scram::Hash> {
+        match self.sasl.as_deref()? {
+            Source::Fixed(Credentials::Scram { hash, .. }) => Some(*hash),
+            Source::Fixed(_) | Source::Token(..) => None,
+        }
+    }
+
     /// Creates the TLS state for a connection to `host:port`, or returns `None` without TLS.
     pub fn tls(&self, address: &str) -> Result<Option<rustls::ClientConnection>, Error> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

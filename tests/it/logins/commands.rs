@@ -26,7 +26,7 @@ fn users_are_added_and_removed_and_a_deleted_first_user_never_returns() {
         &format!("user remove dave --mechanism SCRAM-SHA-256 {alice}"),
         b"",
     );
-    assert!(is_served(&mut session));
+    assert!(!is_served(&mut session));
     assert!(
         !node
             .run(&format!("user remove admin {alice}"), b"")
@@ -92,7 +92,8 @@ fn the_client_authenticates_again_before_its_session_ends() {
 #[test]
 fn a_session_ends_with_its_password_but_the_change_gets_its_response() {
     let node = Secured::start("login-withdrawn", &[]);
-    let admin = node.login("admin", "SCRAM-SHA-512");
+    // The command changes the other mechanism first, although this one is first in its list.
+    let admin = node.login("admin", "SCRAM-SHA-256");
     let session = |user| {
         let mut caller = node.caller();
         log_in(&mut caller, &scram(Hash::Sha512, user, user)).unwrap();
