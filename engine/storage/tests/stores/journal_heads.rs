@@ -341,17 +341,20 @@ fn the_marker_of_a_later_run_does_not_survive_a_restore() {
 
 #[test]
 fn every_start_notices_the_loss_of_the_last_chunk_together_with_the_closing_write() {
-    on_sim("erased_end", |dir| async move {
-        with_unfinished_spare_file(&dir).await.close().await;
-        let path = dir.join("data/shard-0/journal-0");
-        corrupt(&path, HEAD_BLOCKS + 2..HEAD_BLOCKS + 4).await;
-        runtime::remove_file(&dir.join("data/clean")).await.unwrap();
-        assert_damage_is_reported(&dir).await;
-    });
+    for blanks in [0, 1] {
+        on_sim("erased_end", move |dir| async move {
+            with_unfinished_spare_file(&dir, blanks).await.close().await;
+            let path = dir.join("data/shard-0/journal-0");
+            corrupt(&path, HEAD_BLOCKS + 2..HEAD_BLOCKS + 4 + blanks).await;
+            runtime::remove_file(&dir.join("data/clean")).await.unwrap();
+            assert_damage_is_reported(&dir).await;
+        });
+    }
 }
 
-/// Returns a node with three chunks of one block each. Its second file hangs after the first write.
-async fn with_unfinished_spare_file(dir: &Path) -> Node {
+/// Returns a node with three chunks of one block each. With `blanks` of 1, a pause has added a chunk without
+/// records. Its second file hangs after the first write.
+async fn with_unfinished_spare_file(dir: &Path, blanks: u64) -> Node {
     let hang = DiskError::Delay(Duration::from_secs(20));
     this_node().set_disk(DiskPlan {
         faults: vec![DiskFault {
@@ -364,8 +367,7 @@ async fn with_unfinished_spare_file(dir: &Path) -> Node {
     for seed in 0..3 {
         append_durably(&node.log(0), &batch(1, 3_000, seed)).await;
     }
-    // After a longer pause, another chunk would follow.
-    runtime::sleep(Duration::from_millis(500)).await;
+    runtime::sleep(Duration::from_millis(500 + 1_000 * blanks)).await;
     assert_eq!(node.store.metrics().journal_size_bytes, 256 * 1024);
     node
 }
@@ -373,9 +375,9 @@ async fn with_unfinished_spare_file(dir: &Path) -> Node {
 #[test]
 fn every_start_refuses_a_damaged_last_write_after_a_clean_stop_without_a_free_file() {
     // The first byte is in the chunk's header, and the second in its batch.
-    for byte in [32, 1_000] {
+    for (byte, blanks) in [(32, 0), (1_000, 0), (32, 1), (1_000, 1)] {
         on_sim("no_free_file", move |dir| async move {
-            close_without_recording(&dir, with_unfinished_spare_file(&dir).await).await;
+            close_without_recording(&dir, with_unfinished_spare_file(&dir, blanks).await).await;
             let path = dir.join("data/shard-0/journal-0");
             let position = (HEAD_BLOCKS + 2) * 4096 + byte;
             flip(&path, position).await;
@@ -389,25 +391,29 @@ fn every_start_refuses_a_damaged_last_write_after_a_clean_stop_without_a_free_fi
 
 #[test]
 fn the_empty_chunk_that_closes_a_journal_may_be_torn() {
-    on_sim("torn_close", |dir| async move {
-        let node = with_unfinished_spare_file(&dir).await;
-        node.store.close().await.unwrap();
-        node.kill();
-        let path = dir.join("data/shard-0/journal-0");
-        corrupt(&path, std::iter::once(HEAD_BLOCKS + 3)).await;
-        let node = Node::open(&dir, 1).await;
-        assert_eq!(read_all(&node.log(0)).await.len(), 3);
-    });
+    for blanks in [0, 1] {
+        on_sim("torn_close", move |dir| async move {
+            let node = with_unfinished_spare_file(&dir, blanks).await;
+            node.store.close().await.unwrap();
+            node.kill();
+            let path = dir.join("data/shard-0/journal-0");
+            corrupt(&path, std::iter::once(HEAD_BLOCKS + 3 + blanks)).await;
+            let node = Node::open(&dir, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
 }
 
 #[test]
 fn a_bad_sector_in_an_unfinished_spare_file_is_no_damage() {
-    on_sim("unfinished", |dir| async move {
-        with_unfinished_spare_file(&dir).await.kill();
-        spoil(&dir.join("data/shard-0/journal-1"), 10 * 4096);
-        let node = Node::open(&dir, 1).await;
-        assert_eq!(read_all(&node.log(0)).await.len(), 3);
-    });
+    for blanks in [0, 1] {
+        on_sim("unfinished", move |dir| async move {
+            with_unfinished_spare_file(&dir, blanks).await.kill();
+            spoil(&dir.join("data/shard-0/journal-1"), 10 * 4096);
+            let node = Node::open(&dir, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
 }
 
 #[test]

@@ -13,8 +13,8 @@ use crate::support::{
     Node, append, append_durably, batch, config, flip, log_id, read_all, roomy_reserve,
 };
 
-/// By this time a store has written its shared chunks, and no chunk without records has followed them yet.
-const OWN_WRITE_TIME: Duration = Duration::from_millis(1_500);
+/// After the first pause a store has written its shared chunks. After the second, a chunk without records follows.
+const PAUSES: [Duration; 2] = [Duration::from_millis(1_500), Duration::from_secs(3)];
 
 /// Two stores with a log each, on a disk with so few syncs that appends wait for them.
 struct Pair {
@@ -179,24 +179,26 @@ fn the_missing_journal_of_a_store_that_holds_a_copy_is_reported() {
 
 #[test]
 fn a_copy_restores_the_damaged_last_write_of_its_owner() {
-    on_sim("restored", |dir| async move {
-        let pair = Pair::open(&dir).await;
-        let count = pair.share().await;
-        runtime::sleep(OWN_WRITE_TIME).await;
-        pair.kill();
-        damage_last_chunk(&dir).await;
-        let node = Node::open(&dir, 2).await;
-        assert_eq!(read_all(&node.log(1)).await.len(), count);
-    });
+    for pause in PAUSES {
+        on_sim("restored", move |dir| async move {
+            let pair = Pair::open(&dir).await;
+            let count = pair.share().await;
+            runtime::sleep(pause).await;
+            pair.kill();
+            damage_last_chunk(&dir).await;
+            let node = Node::open(&dir, 2).await;
+            assert_eq!(read_all(&node.log(1)).await.len(), count);
+        });
+    }
 }
 
 #[test]
 fn a_head_that_drops_a_copy_proves_that_the_last_write_of_its_owner_is_damaged() {
-    for closes in [false, true] {
+    for (closes, pause) in PAUSES.into_iter().flat_map(|it| [(false, it), (true, it)]) {
         on_sim("dropped", move |dir| async move {
             let pair = Pair::open(&dir).await;
             pair.share().await;
-            runtime::sleep(OWN_WRITE_TIME).await;
+            runtime::sleep(pause).await;
             if closes {
                 pair.node.store.close().await.unwrap();
             } else {
