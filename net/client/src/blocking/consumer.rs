@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wire::messages::{fetch, list_offsets};
+use wire::messages::{fetch, list_offsets, offset_for_leader_epoch};
 
 use super::cluster::{Cluster, Peer};
 use super::exchange::{CallId, Event};
@@ -31,6 +31,7 @@ pub struct Consumer {
 enum RequestKind {
     ListOffsets,
     Fetch,
+    EpochEnds,
 }
 
 impl Consumer {
@@ -167,6 +168,10 @@ impl Consumer {
                 let sent = self.cluster.send(peer, body, request.version_max);
                 (sent, RequestKind::Fetch)
             }
+            RequestBody::EpochEnds(body) => {
+                let sent = self.cluster.send(peer, body, request.version_max);
+                (sent, RequestKind::EpochEnds)
+            }
         };
         match sent {
             Ok(call) => {
@@ -205,6 +210,10 @@ impl Consumer {
             RequestKind::ListOffsets => {
                 let response = received.decode::<list_offsets::Request>()?;
                 self.machine.handle_list_offsets(now, id, &response);
+            }
+            RequestKind::EpochEnds => {
+                let response = received.decode::<offset_for_leader_epoch::Request>()?;
+                self.machine.handle_epoch_ends(now, id, &response);
             }
             RequestKind::Fetch => {
                 let response = received.decode::<fetch::Request>()?;

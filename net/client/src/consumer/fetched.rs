@@ -8,7 +8,7 @@ use bytes::Bytes;
 use record::{
     AbortedFilter, Batch, BatchHeader, Batches, DECOMPRESSED_SIZE_MAX, Record, Records, decompress,
 };
-use types::{Offset, ProducerId, TimestampMs};
+use types::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use wire::messages::fetch;
 
 use crate::error::RecordsFault;
@@ -84,6 +84,14 @@ impl Fetched {
             end = Some(batch_end(&batch?));
         }
         Ok(end)
+    }
+
+    /// Returns the leader epochs of the first and the last complete batch.
+    pub(super) fn epochs(bytes: &[u8]) -> (Option<LeaderEpoch>, Option<LeaderEpoch>) {
+        let batches = Batches::new(bytes).map_while(Result::ok);
+        let mut epochs = batches.map(|it| it.header().leader_epoch());
+        let first = epochs.next().flatten();
+        (first, epochs.last().unwrap_or(first))
     }
 
     /// Decodes the next records of the first batch. Returns `None` if no complete batch is left.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use types::{Monotonic, NodeId};
+use types::{LeaderEpoch, Monotonic, NodeId};
 use wire::messages::list_offsets;
 
 use super::fetched::{ConsumedRecord, Fetched};
@@ -32,7 +32,8 @@ pub struct Consumer {
     pub(super) rotation: usize,
 }
 
-/// A jump of a partition's position, because the offset `from` was not in the log.
+/// A jump of a partition's position, because the offset `from` was not in the log, or the log had
+/// lost the records below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reset {
     pub topic: Arc<str>,
@@ -56,6 +57,8 @@ pub(super) struct Partition {
     pub(super) unreadable_since: Option<Monotonic>,
     /// The offset that was out of range, while its replacement is being looked up.
     pub(super) out_of_range: Option<i64>,
+    /// The leader epoch of the batch before the position, until the position has been validated.
+    pub(super) last_epoch: Option<LeaderEpoch>,
 }
 
 /// The next request that a partition needs.
@@ -65,6 +68,8 @@ pub(super) enum FetchState {
     ListOffset { timestamp: i64 },
     /// Records can be fetched from this offset.
     Fetch { from: i64 },
+    /// The leader must confirm that its log has the records of this epoch up to `from`.
+    Validate { from: i64, epoch: LeaderEpoch },
     /// The partition has failed permanently.
     Failed,
 }
@@ -121,6 +126,7 @@ impl Consumer {
             paused_until: Monotonic::ZERO,
             unreadable_since: None,
             out_of_range: None,
+            last_epoch: None,
         };
         self.partitions
             .insert((Arc::from(topic), partition), assigned);
@@ -159,7 +165,7 @@ impl Consumer {
     /// Returns the offset of a partition's next fetch, which is after all buffered records.
     pub fn fetch_offset(&self, topic: &str, partition: i32) -> Option<i64> {
         match self.partitions.get(&(Arc::from(topic), partition))?.state {
-            FetchState::Fetch { from } => Some(from),
+            FetchState::Fetch { from } | FetchState::Validate { from, .. } => Some(from),
             FetchState::ListOffset { .. } | FetchState::Failed => None,
         }
     }
@@ -168,7 +174,7 @@ impl Consumer {
     pub fn is_at_end(&self) -> bool {
         let at_end = |partition: &Partition| match partition.state {
             FetchState::Fetch { from } => partition.end.is_some_and(|end| from >= end),
-            FetchState::ListOffset { .. } => false,
+            FetchState::ListOffset { .. } | FetchState::Validate { .. } => false,
             FetchState::Failed => true,
         };
         self.batch.is_empty() && self.fetched.is_empty() && self.partitions.values().all(at_end)

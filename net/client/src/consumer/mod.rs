@@ -14,7 +14,7 @@
 //!
 //! Invariants:
 //! 1. The records of a partition are returned in offset order, without duplicates, and never from
-//!    before the requested position.
+//!    before the requested position, unless a [`Reset`] reports that the log has lost records.
 //! 2. A partition is in at most one request at a time.
 //! 3. No fetch is issued while more than `buffer_max` bytes are buffered.
 
@@ -25,6 +25,7 @@ mod polling;
 mod responses;
 #[cfg(test)]
 mod tests;
+mod validation;
 
 pub(crate) use fetched::visit_records;
 pub use fetched::{ConsumedRecord, Fetched, aborted_filter};

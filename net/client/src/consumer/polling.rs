@@ -1,9 +1,9 @@
-//! Builds the consumer's next ListOffsets and Fetch requests.
+//! Builds the consumer's next requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Monotonic, NodeId, TopicId};
-use wire::messages::{fetch, list_offsets};
+use types::{LeaderEpoch, Monotonic, NodeId, TopicId};
+use wire::messages::{fetch, list_offsets, offset_for_leader_epoch};
 
 use super::machine::{Consumer, FetchState, InFlightRequest};
 use crate::metadata::Metadata;
@@ -16,10 +16,11 @@ pub type ConsumerRequest = ClientRequest<RequestBody>;
 pub enum RequestBody {
     ListOffsets(list_offsets::Request),
     Fetch(fetch::Request),
+    EpochEnds(offset_for_leader_epoch::Request),
 }
 
 impl Consumer {
-    /// Returns the requests that are ready to send, at most one ListOffsets and one Fetch per node.
+    /// Returns the requests that are ready to send, at most one of each kind per node.
     pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Vec<ConsumerRequest> {
         let (busy, fetching) = self.busy();
         let may_fetch = self.buffered <= self.options.buffer_max.0; // invariant 3
@@ -49,7 +50,7 @@ impl Consumer {
                     let builder = records.entry(node).or_default();
                     builder.add_fetch(key, partition.assignment, id, (from, size));
                 }
-                FetchState::Fetch { .. } | FetchState::Failed => {}
+                FetchState::Fetch { .. } | FetchState::Validate { .. } | FetchState::Failed => {}
             }
         }
         for key in leaderless {
@@ -78,10 +79,37 @@ impl Consumer {
             };
             (node, RequestBody::Fetch(body), builder.keys, version_max)
         });
-        let all: Vec<_> = offsets.chain(records).collect();
-        all.into_iter()
-            .map(|request| self.register(request))
-            .collect()
+        let mut all = self.poll_validations(now, metadata, &busy);
+        all.extend(offsets.chain(records).map(|it| self.register(it)));
+        all
+    }
+
+    fn poll_validations(
+        &mut self,
+        now: Monotonic,
+        metadata: &Metadata,
+        busy: &BTreeSet<SharedPartitionKey>,
+    ) -> Vec<ConsumerRequest> {
+        let mut builders = BTreeMap::<NodeId, RequestBuilder<offset_for_leader_epoch::Topic>>::new();
+        for (key, partition) in &self.partitions {
+            if let FetchState::Validate { epoch, .. } = partition.state
+                && partition.paused_until <= now
+                && !busy.contains(key)
+                && let Some(node) = metadata.leader(&key.0, key.1)
+            {
+                let builder = builders.entry(node).or_default();
+                builder.add_validation(key, partition.assignment, epoch);
+            }
+        }
+        let mut requests = Vec::new();
+        for (node, builder) in builders {
+            let body = RequestBody::EpochEnds(offset_for_leader_epoch::Request {
+                replica_id: -1,
+                topics: builder.topics,
+            });
+            requests.push(self.register((node, body, builder.keys, i16::MAX)));
+        }
+        requests
     }
 
     /// Returns the partitions that have a request in flight, and the nodes that have a fetch in
@@ -175,6 +203,25 @@ impl RequestBuilder<list_offsets::Topic> {
             let name = key.0.to_string();
             self.topics.push(list_offsets::Topic {
                 name,
+                partitions: vec![partition],
+            });
+        }
+    }
+}
+
+impl RequestBuilder<offset_for_leader_epoch::Topic> {
+    fn add_validation(&mut self, key: &SharedPartitionKey, assignment: u64, epoch: LeaderEpoch) {
+        let partition = offset_for_leader_epoch::Partition {
+            partition: key.1,
+            current_leader_epoch: -1,
+            leader_epoch: epoch.get(),
+        };
+        self.keys.push((key.clone(), assignment));
+        if let Some(topic) = self.entry(|topic| *topic.topic == *key.0) {
+            topic.partitions.push(partition);
+        } else {
+            self.topics.push(offset_for_leader_epoch::Topic {
+                topic: key.0.to_string(),
                 partitions: vec![partition],
             });
         }

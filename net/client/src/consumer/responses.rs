@@ -7,7 +7,7 @@ use types::{CollectMap, ErrorCode, Monotonic, TopicId};
 use wire::messages::{fetch, list_offsets};
 
 use super::fetched::{Fetched, aborted_filter};
-use super::machine::{Consumer, FetchState, Reset, length};
+use super::machine::{Consumer, FetchState, Partition, Reset, length};
 use super::options::{Isolation, OutOfRange};
 use crate::error::{BrokerError, Error, RecordsFault};
 use crate::metadata::Metadata;
@@ -105,7 +105,7 @@ impl Consumer {
 
     /// Removes a request from those in flight and returns its partitions, except for any that have
     /// since been unassigned or reassigned.
-    fn complete(&mut self, id: RequestId) -> Vec<SharedPartitionKey> {
+    pub(super) fn complete(&mut self, id: RequestId) -> Vec<SharedPartitionKey> {
         let keys = self.in_flight.remove(&id).map(|request| request.keys);
         let mut keys = keys.unwrap_or_default();
         keys.retain(|(key, assignment)| {
@@ -152,6 +152,11 @@ impl Consumer {
             self.handle_corruption(key, from, RecordsFault::NoProgress { end });
             return;
         }
+        let (first_epoch, last_epoch) = Fetched::epochs(&bytes);
+        if partition.precedes(first_epoch) && partition.begin_validation() {
+            return;
+        }
+        partition.last_epoch = last_epoch;
         partition.state = FetchState::Fetch { from: end };
         self.buffered += length(&bytes);
         self.fetched.push_back(Fetched {
@@ -200,6 +205,10 @@ impl Consumer {
 
     fn handle_error(&mut self, now: Monotonic, key: &SharedPartitionKey, mut refusal: BrokerError) {
         let out_of_range = refusal.known() == Some(ErrorCode::OffsetOutOfRange);
+        let partition = self.partitions.get_mut(key).filter(|_| out_of_range);
+        if partition.is_some_and(Partition::begin_validation) {
+            return;
+        }
         let offset = self.fetch_offset(&key.0, key.1).filter(|_| out_of_range);
         let reset_to = match self.options.out_of_range {
             OutOfRange::Beginning => Some(list_offsets::EARLIEST),

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use record::{BatchBuilder, Compression, NewRecord, stamp};
 use types::{ByteCount, ErrorCode, LeaderEpoch, Monotonic, Offset, TimestampMs, TopicId};
-use wire::messages::{fetch, list_offsets, metadata};
+use wire::messages::{fetch, list_offsets, metadata, offset_for_leader_epoch};
 
 use super::*;
 use crate::error::Error;
@@ -52,6 +52,8 @@ struct Log {
     batches: Vec<(i64, i64, Bytes)>,
     start: i64,
     end: i64,
+    /// The start of leader epoch 1, once the log has reached it.
+    elected_at: Option<i64>,
 }
 
 impl Log {
@@ -71,7 +73,8 @@ impl Log {
         }
         let mut bytes = BytesMut::from(&builder.build().unwrap()[..]);
         let base = Offset::new(self.end).unwrap();
-        stamp(&mut bytes, base, LeaderEpoch::ZERO);
+        let epoch = LeaderEpoch::new(self.elected_at.is_some().into()).unwrap();
+        stamp(&mut bytes, base, epoch);
         let last = self.end + i64::from(count) - 1;
         self.batches.push((self.end, last, bytes.freeze()));
         self.end = last + 1;
@@ -159,7 +162,29 @@ impl Fixture {
         match request.body {
             RequestBody::ListOffsets(body) => self.serve_offsets(request.id, &body),
             RequestBody::Fetch(body) => self.serve_records(request.id, &body),
+            RequestBody::EpochEnds(body) => self.serve_epochs(request.id, &body),
         }
+    }
+
+    fn serve_epochs(&mut self, id: RequestId, request: &offset_for_leader_epoch::Request) {
+        let find = |it: &offset_for_leader_epoch::Partition| {
+            let log = &self.logs[&it.partition];
+            let later = log.elected_at.filter(|_| it.leader_epoch == 0);
+            offset_for_leader_epoch::EpochEndOffset {
+                partition: it.partition,
+                end_offset: later.unwrap_or(log.end),
+                ..Default::default()
+            }
+        };
+        let topic = offset_for_leader_epoch::TopicResult {
+            topic: "t".to_owned(),
+            partitions: request.topics[0].partitions.iter().map(find).collect(),
+        };
+        let response = offset_for_leader_epoch::Response {
+            topics: vec![topic],
+            ..Default::default()
+        };
+        self.consumer.handle_epoch_ends(at(self.now), id, &response);
     }
 
     fn serve_offsets(&mut self, id: RequestId, request: &list_offsets::Request) {
@@ -464,4 +489,31 @@ fn a_leaderless_partition_triggers_a_refresh_and_a_retry() {
     fixture.now = 100;
     fixture.run_to_end();
     assert_eq!(fixture.taken[&0], [0]);
+}
+
+#[test]
+fn a_consumer_returns_to_the_first_record_after_a_loss() {
+    // The number of batches that the log keeps, the number of new records, and the expected reset.
+    for (kept, added, reset) in [(2, 3, None), (1, 6, Some((4, 2))), (1, 1, Some((4, 2)))] {
+        let mut fixture = Fixture::new(ConsumerOptions::default());
+        fixture.log(0).append(2, 0, Compression::None);
+        fixture.log(0).append(2, 0, Compression::None);
+        fixture.consumer.assign("t", 0, Start::At(Offset::ZERO));
+        fixture.run_to_end();
+        assert_eq!(fixture.taken.remove(&0).unwrap(), [0, 1, 2, 3]);
+        let log = fixture.log(0);
+        log.batches.truncate(kept);
+        let end = log.batches[kept - 1].1 + 1;
+        (log.end, log.elected_at) = (end, Some(end));
+        log.append(added, 0, Compression::None);
+        for _ in 0..4 {
+            fixture.poll();
+            fixture.serve(0);
+        }
+        fixture.take(10);
+        let new: Vec<i64> = (end..end + i64::from(added)).collect();
+        assert_eq!(fixture.taken.remove(&0), Some(new));
+        let found = fixture.consumer.take_reset().map(|it| (it.from, it.to));
+        assert_eq!(found, reset);
+    }
 }

@@ -8,7 +8,7 @@ use client::consumer::{ConsumedRecord, Consumer, ConsumerOptions, Isolation, Req
 use client::metadata::Metadata;
 use types::{ByteCount, ErrorCode, Offset};
 use wire::api::ApiKey;
-use wire::messages::{fetch, list_offsets};
+use wire::messages::{fetch, list_offsets, offset_for_leader_epoch};
 
 use super::exchange::{Completion, Exchange};
 use super::state::{Caller, PARTITIONS, TOPIC};
@@ -140,6 +140,9 @@ impl Reader {
                 RequestBody::Fetch(body) => {
                     exchange.send(it.node, it.id, body, it.version_max).await
                 }
+                RequestBody::EpochEnds(body) => {
+                    exchange.send(it.node, it.id, body, it.version_max).await
+                }
                 RequestBody::ListOffsets(body) => {
                     exchange.send(it.node, it.id, body, it.version_max).await
                 }
@@ -158,6 +161,11 @@ impl Reader {
                 let response = received.decode::<fetch::Request>();
                 let response = response.expect("a node's response is valid");
                 self.machine.handle_fetch(now, id, response, &self.metadata);
+            }
+            Some(received) if received.key == ApiKey::OffsetForLeaderEpoch => {
+                let response = received.decode::<offset_for_leader_epoch::Request>();
+                let response = response.expect("a node's response is valid");
+                self.machine.handle_epoch_ends(now, id, &response);
             }
             Some(received) => {
                 let response = received.decode::<list_offsets::Request>();

@@ -1,0 +1,68 @@
+//! Notices that a log has lost records which the consumer has already passed (KIP-320).
+//!
+//! After a restore or an unclean election, new records reuse those offsets in a later leader epoch.
+//! The position is therefore validated when the next batch has a later epoch, or is out of range.
+
+use types::{ErrorCode, LeaderEpoch, Monotonic};
+use wire::messages::offset_for_leader_epoch as message;
+
+use super::machine::{Consumer, FetchState, Partition, Reset};
+use crate::error::BrokerError;
+use crate::request::RequestId;
+
+impl Partition {
+    /// Returns whether the position is now being validated. That needs a batch from before it.
+    pub(super) fn begin_validation(&mut self) -> bool {
+        let (FetchState::Fetch { from }, Some(epoch)) = (self.state, self.last_epoch.take()) else {
+            return false;
+        };
+        self.state = FetchState::Validate { from, epoch };
+        true
+    }
+
+    /// Returns whether a batch is from a later leader epoch than the one before the position.
+    pub(super) fn precedes(&self, epoch: Option<LeaderEpoch>) -> bool {
+        self.last_epoch.is_some() && self.last_epoch < epoch
+    }
+}
+
+impl Consumer {
+    pub fn handle_epoch_ends(&mut self, now: Monotonic, id: RequestId, response: &message::Response) {
+        for key in self.complete(id) {
+            let topics = response.topics.iter().filter(|it| *it.topic == *key.0);
+            let mut partitions = topics.flat_map(|it| &it.partitions);
+            let found = partitions.find(|it| it.partition == key.1);
+            let Some(found) = found.filter(|it| !is_temporary(it.error_code)) else {
+                self.pause(&key, now);
+                continue;
+            };
+            let Some(partition) = self.partitions.get_mut(&key) else {
+                continue;
+            };
+            let FetchState::Validate { from, .. } = partition.state else {
+                continue;
+            };
+            // If the leader cannot tell, the next fetch decides.
+            let is_lost = found.error_code == 0 && (0..from).contains(&found.end_offset);
+            let to = if is_lost { found.end_offset } else { from };
+            partition.state = FetchState::Fetch { from: to };
+            if is_lost {
+                let reset = Reset {
+                    topic: key.0.clone(),
+                    partition: key.1,
+                    from,
+                    to,
+                };
+                self.resets.insert(key, reset);
+            }
+        }
+    }
+}
+
+/// Damage before the position must not keep the consumer from the records after it.
+fn is_temporary(code: i16) -> bool {
+    let lasting = [ErrorCode::CorruptMessage, ErrorCode::KafkaStorageError];
+    BrokerError::of(code, None).is_some_and(|refusal| {
+        refusal.is_retriable() && !refusal.known().is_some_and(|it| lasting.contains(&it))
+    })
+}
