@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use types::TopicId;
@@ -239,8 +240,12 @@ pub(crate) enum GroupEvent {
         requested_at: Mark,
         offsets: Vec<(i32, Option<FoundOffset>)>,
     },
-    /// The partition has had an unclean election or a restore, which lowers offsets beyond its end.
-    RecordsGivenUp { partition: i32 },
+    /// A leader epoch from before the partition's last unclean election or restore ends at one of
+    /// these offsets. Committed offsets may have been lowered to that end.
+    RecordsGivenUp {
+        partition: i32,
+        end: RangeInclusive<i64>,
+    },
     /// A member joined a generation.
     Joined { requested_at: Mark, generation: i32 },
     /// A member received its assignment. `owner` is the instance ID of a static member, and

@@ -90,7 +90,8 @@ impl Consumer {
         metadata: &Metadata,
         busy: &BTreeSet<SharedPartitionKey>,
     ) -> Vec<ConsumerRequest> {
-        let mut builders = BTreeMap::<NodeId, RequestBuilder<offset_for_leader_epoch::Topic>>::new();
+        let mut builders =
+            BTreeMap::<NodeId, RequestBuilder<offset_for_leader_epoch::Topic>>::new();
         for (key, partition) in &self.partitions {
             if let FetchState::Validate { epoch, .. } = partition.state
                 && partition.paused_until <= now

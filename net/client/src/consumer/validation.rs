@@ -27,7 +27,12 @@ impl Partition {
 }
 
 impl Consumer {
-    pub fn handle_epoch_ends(&mut self, now: Monotonic, id: RequestId, response: &message::Response) {
+    pub fn handle_epoch_ends(
+        &mut self,
+        now: Monotonic,
+        id: RequestId,
+        response: &message::Response,
+    ) {
         for key in self.complete(id) {
             let topics = response.topics.iter().filter(|it| *it.topic == *key.0);
             let mut partitions = topics.flat_map(|it| &it.partitions);

@@ -63,8 +63,10 @@ impl CommittedOffset {
     /// Returns the leader epoch of the log to which the offset refers, if the partition may have
     /// lost records since. `unclean_epoch` is the last epoch that began with such a loss.
     pub fn epoch_before_loss(&self, unclean_epoch: Option<LeaderEpoch>) -> Option<LeaderEpoch> {
-        // The consumer may have seen a new leader before the coordinator did.
-        let epoch = self.committed_in.max(self.leader_epoch);
+        // The consumer's own epoch also exposes a commit that arrives after the loss. Sarama sends 0
+        // when it knows none.
+        let consumed_in = self.leader_epoch.filter(|&it| it > LeaderEpoch::ZERO);
+        let epoch = consumed_in.or(self.committed_in);
         epoch.filter(|_| epoch < unclean_epoch)
     }
 

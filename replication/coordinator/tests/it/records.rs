@@ -74,10 +74,12 @@ fn only_an_offset_from_before_a_loss_is_compared_with_the_log() {
     let epoch = LeaderEpoch::new;
     for (committed_in, consumed_in, unclean, want) in [
         (3, -1, 5, 3),
-        (3, 1, 5, 3),
+        (3, 1, 5, 1),
         (-1, 2, 5, 2),
         (3, -1, -1, -1),
-        (5, 3, 5, -1),
+        (5, 3, 5, 3),
+        (5, 0, 5, -1),
+        (5, -1, 5, -1),
         (4, 5, 5, -1),
         (-1, -1, 5, -1),
     ] {

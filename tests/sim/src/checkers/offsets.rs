@@ -1,6 +1,6 @@
 //! Checks that a committed offset stays until a later commit replaces it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::history::{CommitNumber, FoundOffset, GroupEvent, GroupNumber, History, Mark};
 
@@ -59,10 +59,10 @@ impl Commits {
 pub(super) fn check(history: &History) -> Vec<String> {
     let mut partitions: BTreeMap<PartitionKey, Commits> = BTreeMap::new();
     let mut violations = Vec::new();
-    let mut lowered: BTreeSet<PartitionKey> = BTreeSet::new();
+    let mut kept_ends = Vec::new();
     for (_, group, event) in history.groups() {
-        if let GroupEvent::RecordsGivenUp { partition } = event {
-            lowered.insert((group, *partition));
+        if let GroupEvent::RecordsGivenUp { partition, end } = event {
+            kept_ends.push(((group, *partition), end));
         }
     }
     for (now, group, event) in history.groups() {
@@ -88,7 +88,10 @@ pub(super) fn check(history: &History) -> Vec<String> {
             } => {
                 for &(partition, found) in offsets {
                     let commits = partitions.entry((group, partition)).or_default();
-                    let is_lowered = lowered.contains(&(group, partition));
+                    let is_lowered = kept_ends.iter().any(|(key, end)| {
+                        *key == (group, partition)
+                            && found.is_some_and(|it| end.contains(&it.offset))
+                    });
                     if let Some(violation) = commits.violation(*requested_at, found, is_lowered) {
                         violations.push(format!("{group}, partition {partition} {violation}"));
                     }
@@ -150,6 +153,27 @@ mod tests {
         assert_eq!(count_violations(true, Some(found(21, 2))), 1);
         assert_eq!(count_violations(true, Some(found(19, 2))), 1);
         assert_eq!(count_violations(true, Some(found(20, 3))), 1);
+    }
+
+    #[test]
+    fn an_offset_may_be_lowered_only_to_the_end_of_the_kept_records() {
+        for (seen, violations) in [(7, 0), (6, 1), (8, 1)] {
+            let Event::Group(group, _) = group_opened() else {
+                unreachable!("the event is of a group");
+            };
+            let given_up = GroupEvent::RecordsGivenUp {
+                partition: 0,
+                end: 7..=7,
+            };
+            let events = vec![
+                group_opened(),
+                commit_sent(1, 10),
+                commit_acknowledged(1),
+                offsets_seen(3, Some(found(seen, 1))),
+                Event::Group(group, given_up),
+            ];
+            assert_eq!(check(&events.into()).len(), violations, "{seen}");
+        }
     }
 
     #[test]

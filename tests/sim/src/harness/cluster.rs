@@ -16,10 +16,11 @@ use super::broker::{Broker, PORT};
 use super::bucket::{Access, Bucket};
 use super::context::ClientContext;
 use super::damage::{StoredBatch, garble};
+use super::losses;
 use super::settings::{METADATA_LOG, METADATA_TAIL};
 use crate::checkers::Checked;
 use crate::file_system::choose_file_system;
-use crate::history::{Event, GroupEvent, History, Shutdown};
+use crate::history::{Event, History, Shutdown};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
@@ -301,24 +302,8 @@ impl Cluster {
 
     /// Ends a run: applies the checkers to its history, and adds the violation that stopped it.
     pub(crate) fn outcome(&self, checked: Checked, verbosity: Verbosity) -> Outcome {
-        self.record_losses();
+        losses::record(&self.shards(), &self.context);
         self.outcome_of(&self.context.take_history(), checked, verbosity)
-    }
-
-    /// Tells the checker of offsets which partitions may have given up records.
-    fn record_losses(&self) {
-        for shard in self.shards() {
-            for group in self.context.groups() {
-                let image = shard.image();
-                let partitions = image.topic(group.topic.id).map(|it| &it.partitions);
-                for (state, partition) in partitions.into_iter().flatten().zip(0..) {
-                    if state.unclean_epoch.is_some() {
-                        let event = GroupEvent::RecordsGivenUp { partition };
-                        self.context.record_group_event(&group, event);
-                    }
-                }
-            }
-        }
     }
 
     /// Like [`Self::outcome`], for a history that the scenario has revised.

@@ -25,6 +25,7 @@ pub(crate) mod driver;
 pub(crate) mod fault;
 pub(crate) mod injection;
 pub(crate) mod link;
+mod losses;
 mod parked;
 pub(crate) mod selection;
 pub(crate) mod settings;
