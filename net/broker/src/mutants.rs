@@ -62,8 +62,8 @@ types::mutants! {
         ServesWithoutAuthorizer,
         /// Such a node keeps leading its partitions, which no client can then use.
         LeadsWithoutAuthorizer,
-        /// A node that has lost its settings for SASL joins its cluster with a plaintext listener.
-        JoinsWithoutLogins,
+        /// A node joins without a protection that the other nodes have, or that it had itself.
+        JoinsUnprotected,
         /// A session goes on after its user was removed.
         SessionOutlivesUser,
         /// A session goes on after its user's password was changed.
@@ -72,6 +72,8 @@ types::mutants! {
         SessionsEndLate,
         /// A node with `delete.topic.enable=false` forwards deletions to the controller.
         DisabledDeletionForwarded,
+        /// A controller whose file lacks that line deletes topics although another node has it.
+        OwnFileDeletesTopics,
 
         /// A node with a hung shard keeps its lease.
         HungShardKeepsLease,

@@ -5,48 +5,26 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use config::{NodeConfig, Protection};
+use config::NodeConfig;
 use runtime::{Check, Outcome};
 
-/// The file in the first data directory. It has one line for each protection.
+/// The file in the first data directory. Unlike the copy in the metadata, `config check` and `doctor`
+/// can read it.
 const FILE_NAME: &str = "protections";
 
-/// The reason that a node must not start with its configuration.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Unprotected {
-    #[error(
-        "this node last ran with {}, which its configuration now lacks: restore the settings, or {} to run without",
-        .0.name(), .0.waiver()
-    )]
-    Omitted(Protection),
-    #[error("cannot read {path}")]
-    Unreadable {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-}
-
 /// Fails if the node had a protection at its last start, and nothing has turned that off.
-pub(crate) fn check(config: &NodeConfig) -> Result<(), Unprotected> {
-    let mut omitted = Protection::ALL
-        .into_iter()
-        .filter(|&it| config.omits(it))
-        .peekable();
-    if omitted.peek().is_none() {
-        return Ok(());
-    }
+pub(crate) fn check(config: &NodeConfig) -> Result<(), String> {
     let path = path(config);
-    let recorded = read(&path).map_err(|source| Unprotected::Unreadable { path, source })?;
-    let lost = omitted.find(|it| recorded.lines().any(|line| line == it.name()));
-    lost.map_or(Ok(()), |it| Err(Unprotected::Omitted(it)))
+    let recorded =
+        read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    config.check_last_run(&recorded)
 }
 
 /// Returns the failed check of `doctor`, if there is one.
 pub(crate) fn checks(config: &NodeConfig) -> Option<Check> {
     let error = check(config).err()?;
     let outcome = Outcome::Failed {
-        what: error.to_string(),
+        what: error,
         fix: "correct the configuration; the node does not start with it".into(),
     };
     Some(Check::new("protections", outcome))
@@ -54,8 +32,7 @@ pub(crate) fn checks(config: &NodeConfig) -> Option<Check> {
 
 /// Records the protections of a node that has started. This writes only if they have changed.
 pub(crate) fn record(config: &NodeConfig) {
-    let present = Protection::ALL.into_iter().filter(|&it| config.has(it));
-    let text: String = present.flat_map(|it| [it.name(), "\n"]).collect();
+    let text = config.protections();
     let path = path(config);
     // A node must be able to start on a full disk.
     if read(&path).ok().as_ref() != Some(&text)

@@ -80,7 +80,6 @@ pub use memory::Pool;
 pub use misplaced::missing_safeguards;
 pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
-pub use protections::Protection;
 pub use proxies::{InvalidProxies, ProxySource};
 pub use remote_keys::RemoteConfig;
 pub use remote_store::{DEFAULT_REMOTE_DIRECTORY, RemoteRates, remote_rates};

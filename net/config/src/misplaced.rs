@@ -30,10 +30,9 @@ const CONTROLLER_KEYS: &[&str] = &[
 const FIRST_USERS: &str = "sasl.scram.bootstrap.file";
 
 /// The protections that any node can defeat by lacking them, each with its bit between nodes.
-const SAFEGUARDS: [(i32, &str); 3] = [
+const SAFEGUARDS: [(i32, &str); 2] = [
     (1, "authorizer.class.name"),
     (2, "features.auto.finalize=false"),
-    (4, "delete.topic.enable=false"),
 ];
 
 /// Set in every [`NodeConfig::safeguards`], because earlier releases send zero.
@@ -65,11 +64,7 @@ impl NodeConfig {
 
     /// Returns the protections that this node has, in the form that nodes exchange.
     pub fn safeguards(&self) -> i32 {
-        let has = [
-            self.has_authorizer(),
-            !self.auto_finalizes,
-            !self.deletes_topics,
-        ];
+        let has = [self.has_authorizer(), !self.auto_finalizes];
         let present = SAFEGUARDS.iter().zip(has).filter(|(_, has)| *has);
         present.fold(SAFEGUARDS_KNOWN, |bits, ((bit, _), _)| bits | bit)
     }

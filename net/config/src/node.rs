@@ -248,8 +248,8 @@ node_keys! {
     shards_poll_us: u32 = "shards.poll.us", Kind::Integer { min: 0, max: 100_000 }, None, Some("0");
     /// Whether a topic that does not exist is created when a client requests its metadata.
     auto_create_topics: bool = "auto.create.topics.enable", Kind::Boolean, None, Some("true");
-    /// Whether clients may delete topics. If false, this node refuses the deletions of its own
-    /// clients, and as the controller those of all clients. Use the same value on every node.
+    /// Whether clients may delete topics. If not set, they may unless another node has `false`. A
+    /// node that last ran with `false` starts only with an explicit value.
     deletes_topics: bool = "delete.topic.enable", Kind::Boolean, None, Some("true");
     /// The default number of partitions for a new topic.
     num_partitions: usize = "num.partitions",

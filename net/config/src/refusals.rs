@@ -1,12 +1,13 @@
 //! Kafka's settings whose purpose is to refuse something. One that would have no effect stops the
 //! start, unless its value refuses nothing.
 
-use super::advice;
 use super::error::{Location, NodeConfigError};
 use super::kafka_sources::KafkaSetting;
-use super::node::NodeConfig;
+use super::node::{self, NodeConfig};
 use super::protections::{AUTHORIZER, SWITCHES};
+use super::stored_defaults::is_stored;
 use super::unused_keys::kafka_default;
+use super::{advice, topic_keys};
 
 const NO_CLASSES: &str = "riverrun cannot load Java classes; remove it, and use ACLs and quotas";
 const NO_BOUNDS: &str = "a group's assignment interval has no bounds to configure; remove it";
@@ -33,6 +34,19 @@ const UNENFORCED: &[(&str, &str)] = &[
         "it can only be set at runtime; remove it, and use `riverrun config set --brokers`",
     ),
 ];
+
+/// The keys that keep data, besides those that the cluster stores.
+const OTHER_KEEPING: [&str; 3] = [
+    "log.retention.hours",
+    "log.retention.minutes",
+    "default.replication.factor",
+];
+
+/// The edit distance up to which an unknown key counts as a misspelling of one that keeps data.
+const SLIP_MAX: usize = 2;
+
+/// No key is this long, and computing the edit distance takes quadratic time.
+const NAME_LENGTH_MAX: usize = 64;
 
 /// Fails if a setting that is about to be ignored would make Kafka refuse something.
 pub(super) fn check_ignored(setting: &KafkaSetting) -> Result<(), NodeConfigError> {
@@ -66,7 +80,7 @@ pub(super) fn check_ignored(setting: &KafkaSetting) -> Result<(), NodeConfigErro
     remedy.map_or(Ok(()), |it| Err(setting.refused(it)))
 }
 
-/// Fails if the unknown key `key` was meant to turn a protection on. `name` is the setting's name
+/// Fails if the unknown key `key` was meant to turn a protection on, or to keep data. `name` is the setting's name
 /// for the message.
 pub(super) fn check_spelling(
     location: Location,
@@ -75,7 +89,8 @@ pub(super) fn check_spelling(
     value: &str,
 ) -> Result<(), NodeConfigError> {
     let protects = |it: &&str| *it == AUTHORIZER || SWITCHES.contains(it) && is_false(value);
-    let Some(meant) = advice::nearest_key(key).filter(protects) else {
+    let meant = advice::nearest_key(key).filter(protects);
+    let Some(meant) = meant.or_else(|| meant_to_keep(location, key)) else {
         return Ok(());
     };
     Err(NodeConfigError::Security {
@@ -83,6 +98,28 @@ pub(super) fn check_spelling(
         name: name.to_owned(),
         why: format!("there is no such key; did you mean {meant}?"),
     })
+}
+
+/// Returns the key that keeps data for which an unknown key is a slip, or the name of its topic config.
+fn meant_to_keep(location: Location, key: &str) -> Option<&'static str> {
+    let of_topic = topic_keys::find(key).map(|row| row.key.name);
+    // Scripts have variables with similar names for the directory of their own logs.
+    let directories = matches!(location, Location::Line(_)).then_some("log.dirs");
+    let stored = node::keys().map(|it| it.name).filter(|it| is_stored(it));
+    let candidates = stored.chain(OTHER_KEEPING).chain(directories);
+    let prefixed = format!("log.{key}");
+    let distance =
+        |name: &&str| strsim::levenshtein(key, name).min(strsim::levenshtein(&prefixed, name));
+    let is_short = key.len() <= NAME_LENGTH_MAX;
+    let nearest = || {
+        candidates
+            .filter(|it| is_short && distance(it) <= SLIP_MAX)
+            .min_by_key(distance)
+    };
+    let meant = of_topic.filter(|it| is_stored(it)).or_else(nearest)?;
+    // A `RIVERRUN_*` variable must have the key's own unit.
+    let in_own_unit = advice::in_another_unit(key).map(|(it, _)| it.name);
+    Some(in_own_unit.unwrap_or(meant))
 }
 
 /// Fails if a variable asks for a protection that a node with a TOML file would lack, because such a

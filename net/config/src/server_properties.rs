@@ -313,7 +313,7 @@ log.retention.check.interval.ms=300000
     fn unsupported_properties_are_reported_or_rejected() {
         for (text, want) in [
             ("zookeeper.connect=x", "there is no ZooKeeper"),
-            ("log.retention.byts=5", "did you mean log.retention.bytes?"),
+            ("log.segment.byts=5", "did you mean log.segment.bytes?"),
             ("my.own=5", "there is no such key"),
             ("remote.log.manager.task.interval.ms=0", "not valid"),
             ("log.local.retention.ms=-5", "not valid"),

@@ -265,10 +265,13 @@ impl<'a> Variable<'a> {
                 let value = resolve()?;
                 given.set(location, key, file::unquoted(value.trim()))?;
             }
-        } else if let Some(nearest) = advice::nearest_key(name) {
+        } else {
             if !is_empty {
                 refusals::check_spelling(location, &self.name, name, self.value.trim())?;
             }
+            let Some(nearest) = advice::nearest_key(name) else {
+                return Ok(());
+            };
             let nearest = nearest.to_ascii_uppercase().replace('.', "_");
             ignored.push(Ignored {
                 location,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use controller::Image;
-use controller::image::{Configs, MIN_INSYNC_REPLICAS, UNSET};
+use controller::image::{Configs, MIN_INSYNC_REPLICAS, PROTECTIONS, UNSET};
 
 use super::kind::Value;
 use super::node::{self, NodeConfig};
@@ -41,6 +41,8 @@ impl NodeConfig {
         for key in keys.chain(decides_min_isr.then_some(MIN_INSYNC_REPLICAS)) {
             all.insert(key.to_owned(), self.given(key).unwrap_or(UNSET).to_owned());
         }
+        let protections = Some(self.protections()).filter(|it| !it.is_empty());
+        all.extend(protections.map(|it| (PROTECTIONS.to_owned(), it)));
         all
     }
 

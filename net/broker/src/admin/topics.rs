@@ -23,6 +23,7 @@ use crate::controller::{
     CONTROLLER_WAIT, ControlError, ControllerClient, LevelError, check_level_in_reach,
     control_code, deadline, decide_code, fresh_topic_id, mode, require_level,
 };
+use crate::mutants::{Mutant, is_on};
 use crate::shard::{Shard, log_event};
 
 fn refused(error: &controller::DecideError) -> Failure {
@@ -369,7 +370,7 @@ pub(crate) async fn delete_topics(
     let body: delete_topics::Request = decode(request)?;
     let deadline = deadline(request, body.timeout_ms);
     let requested = to_delete(body);
-    if !context.shard.config.deletes_topics {
+    if !may_delete(context.shard) {
         return refuse_deletions(requested, request.version);
     }
     let duplicates = repeated(requested.iter().map(key));
@@ -444,6 +445,11 @@ async fn refuse_needed(
             *topic = Err((*code, Some(text.clone())));
         }
     }
+}
+
+fn may_delete(shard: &Shard) -> bool {
+    shard.config.may_delete_topics(&shard.image())
+        || (shard.config.deletes_topics && is_on(Mutant::OwnFileDeletesTopics))
 }
 
 /// Builds the response for `delete.topic.enable=false`. As in Kafka, it does not depend on the

@@ -399,7 +399,7 @@ async fn open_logs(
     let mut data = DataDirs::open(first, plan.config.first_data_dir().1).await?;
     let image = driver.opening_image();
     check_tiering(&image, &plan.config)?;
-    check_protections(&plan.config, &image).map_err(|it| StartError::Security(it.to_owned()))?;
+    check_protections(&plan.config, &image).map_err(StartError::Security)?;
     let previous_epoch = image.broker(shard.node()).map(|it| it.epoch);
     let mut known = known_logs(&image, shard.node());
     let newest_log = data.scan_logs(&mut known).await?;

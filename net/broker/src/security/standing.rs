@@ -1,6 +1,6 @@
 //! Decides whether a node may serve its cluster, and whether a client's login still counts.
 
-use config::{NodeConfig, Protocol};
+use config::NodeConfig;
 use controller::{Image, Record};
 use sasl::Basis;
 use server::LoginError;
@@ -13,25 +13,15 @@ const NO_AUTHORIZER: &str = "the cluster has ACLs, but this node has no authoriz
     authorizer.class.name and super.users as on the other nodes, or turn ACLs off with \
     authorizer.class.name=\"\"";
 
-const NO_SECURED_LISTENER: &str = "all brokers of the cluster use TLS or SASL, but this node would \
-    serve plaintext: set listen as on the other nodes, or write PLAINTEXT:// before its address";
-
 /// Fails if a starting node would leave open what its cluster protects.
-pub(crate) fn check_protections(config: &NodeConfig, image: &Image) -> Result<(), &'static str> {
+pub(crate) fn check_protections(config: &NodeConfig, image: &Image) -> Result<(), String> {
     if config.overlooks_acls(image) && !is_on(Mutant::StartsWithoutAuthorizer) {
-        return Err(NO_AUTHORIZER);
+        return Err(NO_AUTHORIZER.to_owned());
     }
-    // The metadata has only the names of listeners, and not their protocols.
-    let endpoints = image.brokers().flat_map(|(_, it)| &it.endpoints);
-    let protocols = endpoints.map(|it| Protocol::from_name(&it.listener));
-    let is_secured = protocols.map(|it| it.is_some_and(|it| it != Protocol::Plaintext));
-    if is_secured.min() == Some(true)
-        && config.has_implied_plaintext()
-        && !is_on(Mutant::JoinsWithoutLogins)
-    {
-        return Err(NO_SECURED_LISTENER);
+    if is_on(Mutant::JoinsUnprotected) {
+        return Ok(());
     }
-    Ok(())
+    config.check_cluster(image)
 }
 
 /// Returns the reason if a user who has logged in with this credential must no longer be served.

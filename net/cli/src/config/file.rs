@@ -170,7 +170,7 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     warnings.extend(config.remote_store_warning().map(str::to_owned));
     warnings.extend(config.effect_warnings());
     // This shell may lack the node's KAFKA_OPTS or its data, so the file itself may still be right.
-    let omission = protections::check(&config).err().map(|it| it.to_string());
+    let omission = protections::check(&config).err();
     let refusals = check_logins(&config).err().into_iter().chain(omission);
     warnings.extend(secret_files::weakness(&config, cluster.as_ref()));
     warnings.extend(refusals.map(|reason| format!("a node would not start here: {reason}")));

@@ -1,6 +1,7 @@
 //! Tests that a setting whose purpose is to refuse something is enforced, or stops the start.
 
-use crate::{ConfigText, NodeConfig, Protection};
+use crate::protections::Protection;
+use crate::{ConfigText, NodeConfig};
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -41,6 +42,12 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ),
         ("delete.topic.enabled", "false", "true"),
         ("auto.create.topic.enable", "false", "true"),
+        ("retention.ms", "-1", ""),
+        ("retention.hours", "-1", ""),
+        ("cleanup.policy", "compact", ""),
+        ("log.retension.hours", "-1", ""),
+        ("min.isync.replicas", "3", ""),
+        ("log.dirz", "/a", ""),
         ("super.users", "User:a", ""),
         ("allow.everyone.if.no.acl.found", "false", "true"),
         ("ssl.client.auth", "required", "none"),
@@ -100,7 +107,7 @@ fn required_certificates_reach_every_tls_listener_that_has_no_setting_of_its_own
 
 #[test]
 fn only_an_explicit_empty_value_turns_acls_off() {
-    let omits = |config: Result<NodeConfig, _>| config.unwrap().omits(Protection::Authorizer);
+    let omits = |config: Result<NodeConfig, _>| config.unwrap().omits(&Protection::Authorizer);
     let unset = [
         ("KAFKA_AUTHORIZER_CLASS_NAME", ""),
         ("KAFKA_DELETE_TOPIC_ENABLE", ""),
@@ -134,4 +141,32 @@ fn a_protection_in_a_variable_is_not_dropped_beside_a_toml_file() {
         assert!(with("").unwrap().contains(name));
         assert_eq!(with(line), None);
     }
+}
+
+#[test]
+fn each_listener_keeps_its_own_need_for_certificates() {
+    let config = |lines: &str| {
+        let listeners = "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:SSL,B:SSL";
+        file(&format!("{listeners}\n{lines}")).unwrap()
+    };
+    let first = "listener.name.a.ssl.client.auth=required";
+    let both = config("ssl.client.auth=required").protections();
+    let error = config(first).check_last_run(&both).unwrap_err();
+    assert!(error.contains("client certificates on B"), "{error}");
+    let waived = config(&format!("{first}\nlistener.name.b.ssl.client.auth=none"));
+    assert_eq!(waived.check_last_run(&both), Ok(()));
+    assert_eq!(config(first).check_last_run(&waived.protections()), Ok(()));
+    assert!(
+        file("listeners=SSL://:1")
+            .unwrap()
+            .check_last_run(&both)
+            .is_err()
+    );
+}
+
+#[test]
+fn deletions_are_enabled_again_only_by_an_explicit_value() {
+    let last = file("delete.topic.enable=false").unwrap().protections();
+    let starts = |text| file(text).unwrap().check_last_run(&last).is_ok();
+    assert!(!starts("") && starts("delete.topic.enable=true"));
 }

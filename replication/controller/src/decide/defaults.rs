@@ -16,7 +16,7 @@ use crate::decide::configs::{push_configs, reconcile};
 use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::error::DecideError;
 use crate::image::defaults::{
-    AWAITED_VOTERS, GROWN_AT, REPORTED_BY, UPGRADED_AT, all_stored, run_number,
+    AWAITED_VOTERS, GROWN_AT, PROTECTIONS, REPORTED_BY, UPGRADED_AT, all_stored, run_number,
 };
 use crate::image::{BrokerEpoch, Configs, Image, MIN_INSYNC_REPLICAS, STORED, UNSET};
 use crate::mutants::{self, Mutant};
@@ -93,8 +93,9 @@ fn store(
     let earlier = before.reported_defaults(node);
     let mut own = Changes::new();
     own.extend(earlier.map(|(key, _)| (key.to_owned(), None)));
+    own.insert(PROTECTIONS.to_owned(), None);
     for (key, value) in defaults {
-        let is_known = context.schema.keeps_more(key, value, value).is_some();
+        let is_known = key == PROTECTIONS || context.schema.keeps_more(key, value, value).is_some();
         if is_known && value.len() <= CONFIG_VALUE_LENGTH_MAX {
             own.insert(key.clone(), Some(value.clone()));
         }

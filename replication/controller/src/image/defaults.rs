@@ -30,6 +30,9 @@ pub(crate) const UPGRADED_AT: &str = "upgraded.at";
 /// The ID of the run that has reported a clustered node's defaults, among that node's configs.
 pub(crate) const REPORTED_BY: &str = "reported.by";
 
+/// What keeps clients out of a node, among that node's configs. The controller only stores it.
+pub const PROTECTIONS: &str = "protections";
+
 /// Why a topic may have a single replica although nobody has asked for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SingleReplica {
@@ -50,7 +53,13 @@ impl Image {
     /// Returns the keys that a node has last reported, with the values in its file.
     pub fn reported_defaults(&self, node: NodeId) -> impl Iterator<Item = (&str, &str)> {
         let all = self.broker_configs(node).into_iter().flat_map(all_stored);
-        all.filter(|it| it.0 != REPORTED_BY)
+        all.filter(|it| it.0 != REPORTED_BY && it.0 != PROTECTIONS)
+    }
+
+    /// Returns the [`PROTECTIONS`] that a node has last reported, which are empty if it had none.
+    pub fn reported_protections(&self, node: NodeId) -> &str {
+        let mut all = self.broker_configs(node).into_iter().flat_map(all_stored);
+        all.find(|it| it.0 == PROTECTIONS).map_or("", |it| it.1)
     }
 
     /// Returns whether the registered run of a clustered node has reported its defaults. One of

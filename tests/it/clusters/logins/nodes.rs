@@ -21,10 +21,20 @@ fn a_broker_without_an_authorizer_cannot_vouch_for_its_clients() {
         &format!("quorum.voters={first}"),
         "default.replication.factor=1",
     ]);
-    cluster.spawn_with(1, &[AUTHORIZER, "super.users=User:admin"]);
+    // A new node would not join without the authorizer, so node 1 gets that afterwards.
+    cluster.spawn_with(1, &[]);
     let listen = format!("cluster.listen={}", port.address());
     cluster.spawn_with(2, &["process.roles=broker", &listen]);
     cluster.await_log(2, " ready");
+    // The first users exist once a login succeeds.
+    log_in(
+        &mut cluster.caller(),
+        &scram(Hash::Sha256, "admin", "admin"),
+    )
+    .unwrap();
+    cluster.nodes.stop(1);
+    cluster.spawn_with(1, &[AUTHORIZER, "super.users=User:admin"]);
+    cluster.await_log(1, " ready");
 
     let [mut bob, mut admin] = [plain("bob"), scram(Hash::Sha256, "admin", "admin")].map(|login| {
         let mut caller = Caller::new(cluster.address(2), "client");

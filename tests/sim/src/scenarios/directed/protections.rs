@@ -1,6 +1,7 @@
 //! Nodes whose files differ in what they protect, and sessions that lose their credentials. Each
 //! history must end safely, and must not with its mutant.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use broker::mutants::{self, Mutant};
@@ -13,9 +14,11 @@ use super::{Run, TOPIC, fetch_request};
 use crate::checkers::Checked;
 use crate::harness::broker::PORT;
 use crate::harness::caller::NAMES_VERSION_MAX;
+use crate::harness::cluster::Cluster;
 use crate::harness::driver::Driver as _;
 use crate::harness::link::Link;
 use crate::harness::settings::{Directories, draw_config};
+use crate::rng::Rng;
 use crate::scenarios::operations::{LOGIN_PORT, log_in};
 
 const AUTHORIZER: [&str; 2] = [
@@ -43,6 +46,10 @@ impl Run {
     /// Restarts a node with a file that has these lines, and returns its error if it does not start.
     fn restart_with_lines(&self, node: i32, lines: &[&str]) -> Checked<Option<String>> {
         self.stop(node)?;
+        Ok(self.start_with_lines(node, lines))
+    }
+
+    fn start_with_lines(&self, node: i32, lines: &[&str]) -> Option<String> {
         let mut settings = self.cluster.membership(NodeId(node), &[NodeId(1)]);
         settings.push("min.insync.replicas=1".to_owned());
         settings.extend(lines.iter().map(|&it| it.to_owned()));
@@ -53,7 +60,7 @@ impl Run {
             &mut self.rng.clone(),
         ));
         broker.start(2);
-        Ok(broker.wait_ready().err().map(|it| it.to_string()))
+        broker.wait_ready().err().map(|it| it.to_string())
     }
 
     /// Restarts a node with these listeners, each of which is a protocol and a port.
@@ -173,13 +180,13 @@ fn such_a_node_reports_a_fault_and_gives_up_its_partitions() -> Checked {
 
 #[test]
 fn a_node_that_has_lost_its_sasl_lines_does_not_join_a_secured_cluster() -> Checked {
-    check(Mutant::JoinsWithoutLogins, || {
+    check(Mutant::JoinsUnprotected, || {
         let run = Run::pair()?;
         for node in [1, 2] {
             run.restart_with_listeners(node, &[("SASL_PLAINTEXT", PORT)])?;
         }
         let failure = run.restart_with_lines(2, &[])?;
-        Ok(failure.is_some_and(|it| it.contains("would serve plaintext")))
+        Ok(failure.is_some_and(|it| it.contains("TLS or SASL")))
     })
 }
 
@@ -227,14 +234,28 @@ fn a_waiting_fetch_gets_no_record_that_was_written_after_its_password_has_gone()
 }
 
 #[test]
-fn a_topic_survives_if_the_broker_or_the_controller_disables_deletions() -> Checked {
-    let survives = |strict| -> Checked<bool> {
+fn a_new_node_needs_the_authorizer_of_the_others_before_the_first_acl() -> Checked {
+    check(Mutant::JoinsUnprotected, || {
+        let rng = Rng::new(1);
+        let mut cluster = Cluster::with_seed(1, 2, &rng);
+        cluster.use_latest_version();
+        let cluster = Rc::new(cluster);
+        let run = Run { cluster, rng };
+        assert_eq!(run.start_with_lines(1, &AUTHORIZER), None);
+        let failure = run.start_with_lines(2, &[]);
+        Ok(failure.is_some_and(|it| it.contains("node 1 of the cluster has an authorizer")))
+    })
+}
+
+#[test]
+fn a_topic_survives_if_any_node_disables_deletions() -> Checked {
+    // Node 2 has the line, and node 1 is the controller.
+    let survives = |asked, of_controller: &[&str]| -> Checked<bool> {
         let run = Run::pair()?;
-        assert_eq!(
-            run.restart_with_lines(strict, &["delete.topic.enable=false"])?,
-            None
-        );
-        run.heal()?;
+        for (node, lines) in [(1, of_controller), (2, &["delete.topic.enable=false"][..])] {
+            assert_eq!(run.restart_with_lines(node, lines)?, None);
+            run.heal()?;
+        }
         run.create(TOPIC, &[1])?;
         let request = delete_topics::Request {
             topic_names: Vec::new(),
@@ -244,9 +265,11 @@ fn a_topic_survives_if_the_broker_or_the_controller_disables_deletions() -> Chec
             }],
             timeout_ms: 5_000,
         };
-        let code = run.call(2, &request).responses[0].error_code;
+        let code = run.call(asked, &request).responses[0].error_code;
         Ok(code == ErrorCode::TopicDeletionDisabled.code() && run.leader(1).is_some())
     };
-    assert!(survives(1)?);
-    check(Mutant::DisabledDeletionForwarded, || survives(2))
+    check(Mutant::OwnFileDeletesTopics, || survives(1, &[]))?;
+    check(Mutant::DisabledDeletionForwarded, || {
+        survives(2, &["delete.topic.enable=true"])
+    })
 }
