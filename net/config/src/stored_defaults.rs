@@ -78,6 +78,14 @@ impl NodeConfig {
         Some(Duration::from_mins(minutes))
     }
 
+    /// Returns whether every broker's file has `offsets.retention.minutes`. Otherwise the default rule
+    /// applies as well, because it can keep an offset for longer than any fixed time.
+    pub fn expires_offsets_by_time(&self, image: &Image) -> bool {
+        let mut reports = image.all_reports();
+        self.given(OFFSETS_RETENTION).is_some()
+            && !reports.any(|it| it == (OFFSETS_RETENTION, UNSET))
+    }
+
     /// Returns `log.cleaner.enable`.
     pub(super) fn compacts(&self, image: &Image) -> bool {
         self.compaction_enabled && self.file_value(image, CLEANER) != Some("false")

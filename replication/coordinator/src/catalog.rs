@@ -70,6 +70,11 @@ pub trait Catalog {
         None
     }
 
+    /// Returns whether [`Self::offsets_retention`] alone decides, whatever records a topic has.
+    fn expires_by_time(&self) -> bool {
+        self.offsets_retention().is_some()
+    }
+
     /// Returns the age up to which a topic keeps its records, which is [`Duration::MAX`] if it has no
     /// such limit. Returns `None` if the topic does not exist.
     fn record_retention(&self, _topic: &str) -> Option<Duration> {

@@ -8,7 +8,7 @@ use config::{
     ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_group,
     describe_logger, describe_topic, describe_topic_keys,
 };
-use controller::image::{Configs, SingleReplica, Topic};
+use controller::image::{Configs, Shortfall, Topic};
 use controller::request::ConfigResource;
 use serde_json::{Value, json};
 use server::{Clients, Request};
@@ -61,9 +61,9 @@ const STALE_MIRRORS_KEY: &str = "riverrun.stale.mirrors";
 /// Like [`VERSION_KEY`], for the shards of this broker that hold a topic's replicas.
 const SHARDS_KEY: &str = "riverrun.shards";
 
-/// Like [`VERSION_KEY`], for a topic that has one replica although nobody may have asked for that.
-/// The value is `grown` or `upgraded`, as in [`SingleReplica`].
-const SINGLE_REPLICA_KEY: &str = "riverrun.single.replica";
+/// Like [`VERSION_KEY`], for a topic that has few replicas although nobody may have asked for that.
+/// The value is `grown` or `upgraded`, as in [`Shortfall`].
+const SHORTFALL_KEY: &str = "riverrun.replica.shortfall";
 
 /// Handles DescribeConfigs.
 pub(crate) async fn describe_configs(
@@ -135,27 +135,22 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         let owner = owner.cloned().unwrap_or_default();
         result.configs.push(read_only(OWNER, owner));
     }
-    if kind == RESOURCE_TOPIC
-        && keys
-            .into_iter()
-            .flatten()
-            .any(|key| key == SINGLE_REPLICA_KEY)
-    {
-        let cause = single_replica(context.shard, name);
-        (result.configs).extend(cause.map(|it| read_only(SINGLE_REPLICA_KEY, it.to_owned())));
+    if kind == RESOURCE_TOPIC && keys.into_iter().flatten().any(|key| key == SHORTFALL_KEY) {
+        let cause = replica_shortfall(context.shard, name);
+        (result.configs).extend(cause.map(|it| read_only(SHORTFALL_KEY, it.to_owned())));
     }
     result
 }
 
-fn single_replica(shard: &Shard, topic: &str) -> Option<&'static str> {
+fn replica_shortfall(shard: &Shard, topic: &str) -> Option<&'static str> {
     let image = shard.image();
-    let cause = image.single_replica(image.topic_named(topic)?)?;
+    let cause = image.replica_shortfall(image.topic_named(topic)?)?;
     // Internal topics have their own replication factors, which the controller restores.
     match (cause, shard.config.default_replication_factor) {
         _ if config::is_internal(topic) => None,
-        (SingleReplica::Grown, None | Some(2..)) => Some("grown"),
-        (SingleReplica::Upgraded, None) => Some("upgraded"),
-        (SingleReplica::Grown | SingleReplica::Upgraded, Some(_)) => None,
+        (Shortfall::Grown, None | Some(2..)) => Some("grown"),
+        (Shortfall::Upgraded, None) => Some("upgraded"),
+        (Shortfall::Grown | Shortfall::Upgraded, Some(_)) => None,
     }
 }
 

@@ -87,6 +87,10 @@ impl<I: ImageSource> Catalog for ImageCatalog<I> {
         self.config.offsets_retention(&self.image.get())
     }
 
+    fn expires_by_time(&self) -> bool {
+        self.config.expires_offsets_by_time(&self.image.get())
+    }
+
     fn record_retention(&self, topic: &str) -> Option<Duration> {
         let image = self.image.get();
         let age =

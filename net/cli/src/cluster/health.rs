@@ -30,9 +30,9 @@ const FAULTS: &str = "riverrun.node.faults";
 /// The read-only config in which a riverrun broker lists the mirrors that are not up to date.
 pub(crate) const STALE_MIRRORS: &str = "riverrun.stale.mirrors";
 
-/// The read-only config in which a riverrun broker says why a topic has one replica, unless somebody
-/// has asked for that.
-const SINGLE_REPLICA: &str = "riverrun.single.replica";
+/// The read-only config in which a riverrun broker says why a topic has few replicas, unless
+/// somebody has asked for that.
+const SHORTFALL: &str = "riverrun.replica.shortfall";
 
 const DEFAULT_FACTOR: &str = "default.replication.factor";
 
@@ -260,7 +260,7 @@ impl Health {
         let described = permitted("min_in_sync", Permission::DescribeTopicConfigs);
         let readable = permitted("partition_faults", Permission::ReadTopic);
         let values = Admin::new(cluster).topics_config(&described, MIN_IN_SYNC)?;
-        self.check_single_replicas(cluster, broker, &described)?;
+        self.check_replica_counts(cluster, broker, &described)?;
         // Skip topics that were deleted in the meantime.
         let wanted: BTreeMap<String, usize> = values
             .into_iter()
@@ -296,8 +296,8 @@ impl Health {
         Ok(())
     }
 
-    /// Finds the topics that have one replica without having asked for that.
-    fn check_single_replicas(
+    /// Finds the topics that have too few replicas without having asked for that.
+    fn check_replica_counts(
         &mut self,
         cluster: &mut Cluster,
         broker: &[Config],
@@ -306,17 +306,15 @@ impl Health {
         let factor = broker.iter().find(|it| it.name == DEFAULT_FACTOR);
         let factor: Option<usize> = factor.and_then(|it| it.value.as_ref()?.parse().ok());
         let wanted = factor.map_or(0, |factor| factor.min(self.brokers));
-        let is_single = |name: &&str| {
-            let known = cluster.metadata().topics.get(*name);
-            wanted > 1
-                && known.is_some_and(|it| it.partitions.iter().any(|it| it.replicas.len() == 1))
-        };
-        let single: Vec<&str> = topics.iter().copied().filter(is_single).collect();
-        for (topic, cause) in Admin::new(cluster).topics_config(&single, SINGLE_REPLICA)? {
+        let is_short = |name: &&str| (1..wanted).contains(&fewest_replicas(cluster, name));
+        let short: Vec<&str> = topics.iter().copied().filter(is_short).collect();
+        let causes = Admin::new(cluster).topics_config(&short, SHORTFALL)?;
+        for (topic, cause) in causes {
+            let replicas = fewest_replicas(cluster, &topic);
             match cause.ok().flatten().as_deref() {
                 Some("grown") => self.problems.push(Problem::FewReplicas {
                     topic,
-                    replicas: 1,
+                    replicas,
                     wanted,
                 }),
                 Some(_) => self.single_replicas.push(topic),
@@ -467,6 +465,13 @@ impl Health {
         }
         Report { text, json }
     }
+}
+
+/// Returns the lowest replica count among a topic's partitions, or 0 if the topic is unknown.
+fn fewest_replicas(cluster: &Cluster, topic: &str) -> usize {
+    let known = cluster.metadata().topics.get(topic);
+    let partitions = known.into_iter().flat_map(|it| &it.partitions);
+    partitions.map(|it| it.replicas.len()).min().unwrap_or(0)
 }
 
 /// Returns why a broker's files from before a rebuild are still needed, if it says so.

@@ -168,6 +168,33 @@ fn a_config_is_refused_in_a_scope_where_it_would_have_no_effect() {
 }
 
 #[test]
+fn offsets_expire_by_time_alone_only_if_every_file_says_so() {
+    let days = |count: u64| Some(Duration::from_hours(24 * count));
+    let line = ["offsets.retention.minutes=14d"];
+    let mut fixture = Fixture::new(&line);
+    let node = Arc::clone(&fixture.node);
+    let epoch = fixture.controller.image().broker(NodeId(1)).unwrap().epoch;
+    fixture.commit(&Request::ReportDefaults {
+        node: NodeId(1),
+        epoch,
+        defaults: node.defaults_to_store(),
+    });
+    let image = fixture.controller.image();
+    assert_eq!(node.offsets_retention(image), days(14));
+    assert!(node.expires_offsets_by_time(image));
+    let without = NodeConfig::default();
+    fixture.commit(&Request::RegisterBroker(Registration {
+        defaults: without.defaults_to_store(),
+        ..Registration::new(NodeId(2), Run::default())
+    }));
+    let image = fixture.controller.image();
+    for config in [&*node, &without] {
+        assert_eq!(config.offsets_retention(image), days(14));
+        assert!(!config.expires_offsets_by_time(image));
+    }
+}
+
+#[test]
 fn the_most_specific_source_wins() {
     let mut fixture = Fixture::new(&["log.retention.ms=2"]);
     let age = |fixture: &Fixture| fixture.effective().retention_age();
@@ -211,7 +238,11 @@ fn the_most_specific_source_wins() {
 
 #[test]
 fn a_topic_without_configs_has_the_engines_defaults() {
-    let config = Fixture::new(&[]).effective();
+    let fixture = Fixture::new(&[]);
+    let image = fixture.controller.image();
+    let min_isr = image.min_insync_replicas(image.topic_named("t").unwrap());
+    assert_eq!(min_isr.with_replicas(1), 1);
+    let config = fixture.effective();
     assert_eq!(config.log(), LogConfig::default());
     assert_eq!(
         config.batch_size_max(),

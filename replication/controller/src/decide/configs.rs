@@ -200,7 +200,7 @@ fn restore_defaults(image: &Image, requested: &ConfigChanges, changes: &mut Vec<
         let Some(stored) = image.stored_default(name).filter(|&it| it != UNSET) else {
             continue;
         };
-        let mut reported = (image.brokers()).flat_map(|(node, _)| image.reported_defaults(node));
+        let mut reported = image.all_reports();
         if RULE_KEYS.contains(&name.as_str())
             && matches!(requested, ConfigChanges::Edit(_))
             && reported.all(|(key, given)| key != name.as_str() || given == UNSET)

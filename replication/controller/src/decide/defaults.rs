@@ -4,10 +4,11 @@
 //! missing line stands for the value that has applied so far. A value that keeps less therefore
 //! takes effect only once every node has it.
 //!
-//! Until all nodes have reported, a missing line also stands for the built-in default. The first
-//! node to report would otherwise decide for the others.
+//! A missing line also stands for the built-in default once no file has the line, so that a removed
+//! line deletes nothing. It does the same until all nodes have reported, because the first node to
+//! report would otherwise decide for the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::NodeId;
 use types::limits::{BROKERS_MAX, CONFIG_VALUE_LENGTH_MAX};
@@ -121,12 +122,19 @@ fn resolve(context: &Context<'_>, draft: &mut Draft<'_>, mut changes: Changes) {
     }
     let image = draft.image();
     let keeps_more = |key, one, other| (context.schema.keeps_more(key, one, other)).unwrap_or(one);
+    let mut in_a_file = BTreeSet::new();
+    in_a_file.extend(
+        image
+            .all_reports()
+            .filter(|it| it.1 != UNSET)
+            .map(|it| it.0),
+    );
     let mut values = BTreeMap::new();
-    for (key, value) in (image.brokers()).flat_map(|(node, _)| image.reported_defaults(node)) {
+    for (key, value) in image.all_reports() {
         let present = image.stored_default(key).unwrap_or(UNSET);
         let value = match value {
             UNSET if mutants::is_on(Mutant::MissingLineIsDefault) => UNSET,
-            UNSET if is_settled => present,
+            UNSET if is_settled && in_a_file.contains(key) => present,
             UNSET => keeps_more(key, present, UNSET),
             given => given,
         };

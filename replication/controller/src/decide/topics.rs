@@ -13,6 +13,7 @@ use crate::decide::placement;
 use crate::decide::placer::Placer;
 use crate::decide::tiers;
 use crate::error::DecideError;
+use crate::image::defaults::LACKED_BROKERS;
 use crate::image::{FIRST_LEADER_EPOCH_MAX, Image, LEVEL_EPOCHS, Topic};
 use crate::mutants::{self, Mutant};
 use crate::record::{PartitionsAdded, Record, TopicCreated};
@@ -82,6 +83,11 @@ fn create_one(
     mirrors::check_creation(image, &mut configs)?;
     let tiering = tiers::check_configs(context, &topic.name, &configs)?;
     let assignments = if topic.assignments.is_empty() {
+        let is_default =
+            topic.replication_factor == -1 && context.settings.default_replicas.is_none();
+        if is_default && image.lacks_brokers() {
+            configs.insert(LACKED_BROKERS.to_owned(), true.to_string());
+        }
         place(context, placer, topic)?
     } else {
         if topic.partition_count != -1 || topic.replication_factor != -1 {

@@ -8,7 +8,7 @@
 use types::{Incarnation, NodeId};
 
 use super::broker::Run;
-use super::partition::{DEFAULT_REPLICAS, MinIsr};
+use super::partition::{DEFAULT_REPLICAS, MinIsr, Partition};
 use super::{Configs, Image, MIN_INSYNC_REPLICAS, Topic};
 use crate::mutants::{self, Mutant};
 
@@ -27,16 +27,20 @@ pub(crate) const GROWN_AT: &str = "grown.at";
 /// The next incarnation at the time at which the cluster first stored its defaults.
 pub(crate) const UPGRADED_AT: &str = "upgraded.at";
 
+/// The topic config that marks a topic whose default replication factor was lowered to the number of
+/// brokers. A standalone node omits it, and relies on [`GROWN_AT`].
+pub(crate) const LACKED_BROKERS: &str = "stored.lacked.brokers";
+
 /// The ID of the run that has reported a clustered node's defaults, among that node's configs.
 pub(crate) const REPORTED_BY: &str = "reported.by";
 
 /// What keeps clients out of a node, among that node's configs. The controller only stores it.
 pub const PROTECTIONS: &str = "protections";
 
-/// Why a topic may have a single replica although nobody has asked for that.
+/// Why a topic has fewer replicas than the default although nobody may have asked for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SingleReplica {
-    /// The cluster had one broker when the topic was created.
+pub enum Shortfall {
+    /// The cluster had too few brokers when the topic was created.
     Grown,
     /// An earlier release has created the topic. Its default was one replica.
     Upgraded,
@@ -60,6 +64,11 @@ impl Image {
     pub fn reported_protections(&self, node: NodeId) -> &str {
         let mut all = self.broker_configs(node).into_iter().flat_map(all_stored);
         all.find(|it| it.0 == PROTECTIONS).map_or("", |it| it.1)
+    }
+
+    /// Returns [`Self::reported_defaults`] of every node.
+    pub fn all_reports(&self) -> impl Iterator<Item = (&str, &str)> {
+        (self.brokers()).flat_map(move |(node, _)| self.reported_defaults(node))
     }
 
     /// Returns whether the registered run of a clustered node has reported its defaults. One of
@@ -111,6 +120,11 @@ impl Image {
         (brokers.count() + awaited).clamp(1, DEFAULT_REPLICAS)
     }
 
+    /// Returns whether a cluster of several brokers has too few for the full default.
+    pub(crate) fn lacks_brokers(&self) -> bool {
+        self.brokers.len() > 1 && self.default_replicas() < DEFAULT_REPLICAS
+    }
+
     /// Returns whether too few voters have registered for [`Self::default_replicas`].
     pub fn is_forming(&self) -> bool {
         self.awaited_voters().next().is_some()
@@ -123,12 +137,17 @@ impl Image {
         nodes.map(NodeId).filter(|&it| self.broker(it).is_none())
     }
 
-    /// Returns why a topic has a partition with one replica, unless that was asked for. A topic's own
-    /// `min.insync.replicas=1` counts as asking, and so does moving that replica.
-    pub fn single_replica(&self, topic: &Topic) -> Option<SingleReplica> {
+    /// Returns why a topic has fewer replicas than it would get now, unless that was asked for. A
+    /// topic's own `min.insync.replicas=1` counts as asking.
+    pub fn replica_shortfall(&self, topic: &Topic) -> Option<Shortfall> {
         let accepts_one = (topic.configs.get(MIN_INSYNC_REPLICAS)).is_some_and(|it| it == "1");
-        if accepts_one || self.default_replicas() == 1 {
+        let wanted = self.default_replicas();
+        if accepts_one || wanted == 1 {
             return None;
+        }
+        let is_short = |it: &Partition| it.replicas.len() < wanted;
+        if topic.configs.contains_key(LACKED_BROKERS) && topic.partitions.iter().any(is_short) {
+            return Some(Shortfall::Grown);
         }
         let single = topic.partitions.iter().filter(|it| it.replicas.len() == 1);
         let oldest = single.map(|it| it.replicas[0].incarnation).min()?;
@@ -137,9 +156,9 @@ impl Image {
             at.is_some_and(|at| oldest < Incarnation(at))
         };
         if precedes(GROWN_AT) {
-            return Some(SingleReplica::Grown);
+            return Some(Shortfall::Grown);
         }
-        precedes(UPGRADED_AT).then_some(SingleReplica::Upgraded)
+        precedes(UPGRADED_AT).then_some(Shortfall::Upgraded)
     }
 }
 

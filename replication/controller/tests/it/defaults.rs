@@ -1,6 +1,6 @@
 //! The defaults that the controller stores from the nodes' files, and the default replica counts.
 
-use controller::image::{Configs, DirectoryId, MinIsr, SingleReplica, UNSET};
+use controller::image::{Configs, DirectoryId, MinIsr, Shortfall, UNSET};
 use controller::request::{ConfigChanges, ConfigOperation, ConfigResource, NewTopic, Registration};
 use controller::{DecideError, Request, Settings, snapshot};
 use types::NodeId;
@@ -63,13 +63,12 @@ fn a_higher_value_applies_at_once_and_a_lower_one_when_all_files_have_it() {
 }
 
 #[test]
-fn a_missing_line_means_the_stored_value() {
-    for value in ["5", "50"] {
+fn a_missing_line_means_the_stored_value_and_a_removed_one_deletes_nothing() {
+    for (value, at_last) in [("5", UNSET), ("50", "50")] {
         let mut harness = cluster(RETENTION, [value; 3]);
-        for node in 1..=3 {
-            assert_eq!(start(&mut harness, node, RETENTION, UNSET), value);
-        }
-        assert_eq!(start(&mut harness, 1, RETENTION, "1"), value);
+        let stored = [1, 2, 3].map(|node| start(&mut harness, node, RETENTION, UNSET));
+        assert_eq!(stored, [value, value, at_last]);
+        assert_eq!(start(&mut harness, 1, RETENTION, "1"), at_last);
     }
 }
 
@@ -178,6 +177,30 @@ fn a_topic_gets_three_replicas_although_a_broker_is_down_or_has_yet_to_register(
 }
 
 #[test]
+fn a_topic_that_is_created_beside_a_drained_broker_is_reported_once_it_can_have_three_replicas() {
+    let mut harness = cluster(RETENTION, [UNSET; 3]);
+    let drain = |harness: &mut Harness, operation| {
+        let broker = ConfigResource::Broker(NodeId(3));
+        harness.edit(broker, "broker.drained", operation).unwrap();
+    };
+    let shortfalls = |harness: &Harness| {
+        let image = harness.image();
+        ["default", "asked"].map(|it| image.replica_shortfall(image.topic_named(it).unwrap()))
+    };
+    drain(&mut harness, ConfigOperation::Set("true".to_owned()));
+    harness.create(topic(2, "default")).unwrap();
+    let asked = NewTopic {
+        replication_factor: 2,
+        ..topic(3, "asked")
+    };
+    harness.create(asked).unwrap();
+    assert_eq!(replicas(&harness, "default"), 2);
+    assert_eq!(shortfalls(&harness), [None, None]);
+    drain(&mut harness, ConfigOperation::Delete);
+    assert_eq!(shortfalls(&harness), [Some(Shortfall::Grown), None]);
+}
+
+#[test]
 fn a_voter_that_is_taken_out_of_the_files_is_no_longer_awaited() {
     let mut harness = empty();
     start(&mut harness, 1, RETENTION, UNSET);
@@ -202,11 +225,11 @@ fn a_grown_node_keeps_its_defaults_and_reports_its_topics_with_one_replica() {
     harness.create(topic(1, "old")).unwrap();
     let cause = |harness: &Harness, name| {
         let image = harness.image();
-        image.single_replica(image.topic_named(name).unwrap())
+        image.replica_shortfall(image.topic_named(name).unwrap())
     };
     assert_eq!(cause(&harness, "old"), None);
-    for node in 1..=3 {
-        assert_eq!(start(&mut harness, node, RETENTION, UNSET), "5");
+    for (node, value) in (1..).zip(["5", UNSET, UNSET]) {
+        assert_eq!(start(&mut harness, node, RETENTION, value), "5");
         assert_eq!(harness.image().is_forming(), node < 3);
     }
     let asked = NewTopic {
@@ -214,7 +237,7 @@ fn a_grown_node_keeps_its_defaults_and_reports_its_topics_with_one_replica() {
         ..topic(2, "asked")
     };
     harness.create(asked).unwrap();
-    assert_eq!(cause(&harness, "old"), Some(SingleReplica::Grown));
+    assert_eq!(cause(&harness, "old"), Some(Shortfall::Grown));
     assert_eq!(cause(&harness, "asked"), None);
 }
 
@@ -251,8 +274,8 @@ fn an_upgraded_cluster_gets_the_minimum_with_its_last_node_and_loses_it_in_a_dow
     assert_eq!(min_isr(&harness, "t"), 2);
     assert_eq!(start(&mut harness, 2, RETENTION, UNSET), "5");
     let image = harness.image();
-    let cause = image.single_replica(image.topic_named("single").unwrap());
-    assert_eq!(cause, Some(SingleReplica::Upgraded));
+    let cause = image.replica_shortfall(image.topic_named("single").unwrap());
+    assert_eq!(cause, Some(Shortfall::Upgraded));
     assert_eq!(&snapshot::decode(&snapshot::encode(image)).unwrap(), image);
     harness.register(without_report(1, 4)).unwrap();
     assert_eq!(min_isr(&harness, "t"), 1);

@@ -130,7 +130,7 @@ impl Scope<'_> {
     ) -> Vec<OffsetEntry<'_>> {
         let configured = self.catalog.offsets_retention();
         let least = configured.unwrap_or(self.settings.offsets_retention);
-        let extends = configured.is_none() && expiry == Expiry::Regular;
+        let extends = expiry == Expiry::Regular && !self.catalog.expires_by_time();
         let mut expired = Vec::new();
         let mut oldest_kept = None;
         for (topic, partitions) in &self.persistent.offsets {
