@@ -62,6 +62,8 @@ types::mutants! {
         ServesWithoutAuthorizer,
         /// Such a node keeps leading its partitions, which no client can then use.
         LeadsWithoutAuthorizer,
+        /// The first ACL is accepted while a running node still lacks the authorizer.
+        FirstAclStopsNodes,
         /// A node joins without a protection that the other nodes have, or that it had itself.
         JoinsUnprotected,
         /// A session goes on after its user was removed.

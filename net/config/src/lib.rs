@@ -80,6 +80,7 @@ pub use memory::Pool;
 pub use misplaced::missing_safeguards;
 pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
+pub use protections::node_without_authorizer;
 pub use proxies::{InvalidProxies, ProxySource};
 pub use remote_keys::RemoteConfig;
 pub use remote_store::{DEFAULT_REMOTE_DIRECTORY, RemoteRates, remote_rates};

@@ -5,6 +5,7 @@ use std::fmt;
 
 use controller::Image;
 use tls::ClientAuth;
+use types::NodeId;
 
 use super::address::PLAINTEXT;
 use super::error::NodeConfigError;
@@ -15,6 +16,9 @@ pub(super) const AUTHORIZER: &str = "authorizer.class.name";
 
 /// The switches that refuse something if they are false.
 pub(super) const SWITCHES: [&str; 2] = ["auto.create.topics.enable", "delete.topic.enable"];
+
+/// Stands among the protections of a node whose authorizer is explicitly empty.
+const ACLS_OFF: &str = "ACLs turned off";
 
 const CERTIFICATES_ON: &str = "client certificates on ";
 
@@ -66,6 +70,20 @@ impl Protection {
     }
 }
 
+/// Returns a running node that would stop serving at the cluster's first ACL. A node of release 0.8.0
+/// reports nothing, and goes on.
+pub fn node_without_authorizer(image: &Image) -> Option<NodeId> {
+    let has_decided = |node| {
+        let reported = image.reported_protections(node);
+        reported.contains(ACLS_OFF)
+            || Protection::list(reported).any(|it| it == Protection::Authorizer)
+    };
+    let running = image.brokers().filter(|(_, it)| !it.is_fenced);
+    running
+        .map(|(node, _)| node)
+        .find(|&node| image.has_reported(node) && !has_decided(node))
+}
+
 impl NodeConfig {
     /// Returns whether this node would ignore its cluster's ACLs without having been told to.
     pub fn overlooks_acls(&self, image: &Image) -> bool {
@@ -84,7 +102,9 @@ impl NodeConfig {
             .filter_map(|(it, has)| has.then_some(it));
         let listeners = self.listeners_with_certificates();
         let listeners = listeners.map(|it| Protection::ClientCertificates(it.name.clone()));
-        let all: Vec<String> = general.chain(listeners).map(|it| it.to_string()).collect();
+        let mut all: Vec<String> = general.chain(listeners).map(|it| it.to_string()).collect();
+        let is_off = !self.has_authorizer() && !self.omits(&Protection::Authorizer);
+        all.extend(is_off.then(|| ACLS_OFF.to_owned()));
         all.join(",")
     }
 

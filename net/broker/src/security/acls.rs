@@ -19,6 +19,7 @@ use crate::api::{
 use crate::controller::{
     ControllerClient, UNEXPECTED_REPLY, default_deadline, refused, require_level,
 };
+use crate::mutants::{Mutant, is_on};
 
 /// The code that matches any value in a filter.
 const ANY: i8 = 1;
@@ -133,6 +134,7 @@ async fn create(
     if acls.is_empty() {
         return Ok(Vec::new());
     }
+    check_authorizers(&context.shard.image())?;
     require_level(context.shard, controller, LEVEL_SECURITY).await?;
     let control = Control::CreateAcls(acls.clone());
     let executed = controller.execute_for(context, control, default_deadline(request));
@@ -145,6 +147,18 @@ async fn create(
         Ok(())
     });
     Ok(results.collect())
+}
+
+/// Refuses the first ACL while it would take a running node out of service.
+fn check_authorizers(image: &controller::Image) -> Result<(), Failure> {
+    let is_first = image.acls().is_empty() && !is_on(Mutant::FirstAclStopsNodes);
+    let Some(node) = config::node_without_authorizer(image).filter(|_| is_first) else {
+        return Ok(());
+    };
+    let text = format!(
+        "node {node} has no authorizer: set authorizer.class.name on every node before the first ACL"
+    );
+    Err((ErrorCode::InvalidRequest, text))
 }
 
 pub(crate) async fn delete_acls(

@@ -59,10 +59,28 @@ fn a_broker_without_an_authorizer_cannot_vouch_for_its_clients() {
     assert_eq!(admin.call(&creation("a"), 4).topics[0].error_code, 0);
 
     let login = cluster.login("admin", "SCRAM-SHA-256");
-    cluster.run_ok(
-        &format!("acl add --principal bob --operation read --topic a {login}"),
-        b"",
-    );
+    let add = format!("acl add --principal bob --operation read --topic a {login}");
+    let refused = String::from_utf8(cluster.run(&add, b"").stderr).unwrap();
+    assert!(refused.contains("node 2 has no authorizer"), "{refused}");
+    // Only a node that is fenced at that time can meet the first ACL while it runs.
+    cluster.signal(2, "-STOP");
+    let acl = m::create_acls::Request {
+        creations: vec![m::create_acls::Creation {
+            resource_type: 2,
+            resource_name: "a".to_owned(),
+            principal: "User:bob".to_owned(),
+            host: "*".to_owned(),
+            operation: 3,
+            permission_type: 3,
+            ..Default::default()
+        }],
+    };
+    let mut operator = cluster.caller();
+    log_in(&mut operator, &scram(Hash::Sha256, "admin", "admin")).unwrap();
+    wait_for("node 2 to be fenced", || {
+        operator.call(&acl, 1).results[0].error_code == 0
+    });
+    cluster.signal(2, "-CONT");
     cluster.await_log(2, "the cluster has ACLs, but this node has no authorizer");
     wait_for("the session to end", || !is_served(&mut bob));
     let header = sasl::oauth::basic_authorization("bob", &format!("{PASSWORD}bob"));

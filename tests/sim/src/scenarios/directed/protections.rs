@@ -77,7 +77,18 @@ impl Run {
         self.heal()
     }
 
+    /// Adds the first ACL while node 2 is fenced, so that its file cannot prevent that.
     fn add_acl(&self) {
+        let (simulation, host) = (self.simulation(), self.cluster.host(NodeId(2)));
+        simulation.pause(host);
+        simulation.run_for(Duration::from_secs(5));
+        assert_eq!(self.try_acl(), 0);
+        simulation.resume(host);
+        simulation.run_for(Duration::from_secs(5));
+    }
+
+    /// Returns the error code.
+    fn try_acl(&self) -> i16 {
         let creations = vec![create_acls::Creation {
             resource_type: 2,
             resource_name: TOPIC.to_owned(),
@@ -88,7 +99,7 @@ impl Run {
             ..Default::default()
         }];
         let response = self.call(1, &create_acls::Request { creations });
-        assert_eq!(response.results[0].error_code, 0);
+        response.results[0].error_code
     }
 
     /// Sets alice's password, or removes her.
@@ -161,11 +172,25 @@ fn a_running_node_without_an_authorizer_turns_clients_away_from_the_first_acl_on
 }
 
 #[test]
-fn such_a_node_reports_a_fault_and_gives_up_its_partitions() -> Checked {
+fn the_first_acl_waits_until_every_running_node_has_decided_on_an_authorizer() -> Checked {
+    check(Mutant::FirstAclStopsNodes, || {
+        let run = Run::with_one_authorizer()?;
+        let is_refused = run.try_acl() == ErrorCode::InvalidRequest.code();
+        assert_eq!(
+            run.restart_with_lines(2, &["authorizer.class.name="])?,
+            None
+        );
+        run.heal()?;
+        assert_eq!(run.try_acl(), 0);
+        Ok(is_refused)
+    })
+}
+
+#[test]
+fn a_running_node_without_an_authorizer_reports_a_fault_and_gives_up_its_partitions() -> Checked {
     check(Mutant::LeadsWithoutAuthorizer, || {
         let run = Run::with_one_authorizer()?;
         run.add_acl();
-        run.simulation().run_for(Duration::from_secs(5));
         let shards = run.cluster.node(NodeId(1)).shards().unwrap();
         let faults = shards[0].node_faults();
         assert!(
@@ -174,7 +199,8 @@ fn such_a_node_reports_a_fault_and_gives_up_its_partitions() -> Checked {
                 .any(|it| (it.node_id, &*it.cause) == (2, "no_authorizer")),
             "{faults:?}"
         );
-        Ok(run.leader(1) == Some(NodeId(1)))
+        let is_fenced = shards[0].image().broker(NodeId(2)).unwrap().is_fenced;
+        Ok(is_fenced && run.leader(1) == Some(NodeId(1)))
     })
 }
 
