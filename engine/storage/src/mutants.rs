@@ -187,6 +187,10 @@ pub mod append_times {
             UnsavedAppendsExpire,
             /// A new replica counts from the time of its copy.
             LeaderTimesIgnored,
+            /// A clock that is behind lowers the times for good.
+            FutureTimesLowered,
+            /// A time from a clock that was ahead stops retention until it has come.
+            FutureTimesBelieved,
             /// A segment does not roll while its timestamps stand still.
             RollsByTimestampsOnly,
             /// After a crash, a producer counts as idle since the timestamp of its last batch.

@@ -48,6 +48,7 @@ pub struct StoredAppendTime {
     log: U64,
     end: I64,
     time: I64,
+    noticed: I64,
 }
 
 /// Returns the clock of the last run in the directory at `path`. Call this before the directory is
@@ -123,7 +124,8 @@ fn parse(bytes: &[u8]) -> Option<BTreeMap<Incarnation, Vec<AppendTime>>> {
         let ranges = logs.entry(Incarnation(raw.log.get())).or_default();
         let (end, time) = (Offset::new(raw.end.get())?, TimestampMs(raw.time.get()));
         if ranges.last().is_none_or(|last| last.end < end) {
-            ranges.push(AppendTime { end, time });
+            let noticed = TimestampMs(raw.noticed.get());
+            ranges.push(AppendTime { end, time, noticed });
         }
     }
     Some(logs)
@@ -164,17 +166,18 @@ impl ShardStore {
         }
     }
 
-    /// Lowers the times that are in the future, and returns those of all logs.
+    /// Notes the times that are in the future, and returns those of all logs.
     pub async fn collect_append_times(&self) -> Vec<StoredAppendTime> {
         let mut all = Vec::new();
         let mut logs = self.walk();
         while let Some(log) = logs.next().await {
             let times = &mut log.core.state.borrow_mut().append_times;
-            times.limit(runtime::stamp_time());
+            times.notice_future(runtime::stamp_time());
             all.extend(times.ranges().iter().map(|it| StoredAppendTime {
                 log: log.id().incarnation.0.into(),
                 end: it.end.get().into(),
                 time: it.time.0.into(),
+                noticed: it.noticed.0.into(),
             }));
         }
         all
@@ -201,6 +204,7 @@ mod tests {
             log: U64::new(it.0),
             end: I64::new(it.1),
             time: I64::new(it.2),
+            noticed: I64::new(it.2.min(800)),
         });
         let bytes =
             crate::golden::golden("append_times_v1.bin", &list::encode(APPENDS_MAGIC, &raw));
@@ -211,6 +215,7 @@ mod tests {
                 .map(|it| (it.end.get(), it.time.0))
         };
         assert!(ranges(3).eq([(10, 700), (25, 900)]) && ranges(8).eq([(1, -1)]));
+        assert_eq!(logs[&Incarnation(3)][1].noticed, TimestampMs(800));
         check_damage(bytes, |it| parse(it).is_some());
     }
 

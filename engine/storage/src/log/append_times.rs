@@ -11,10 +11,11 @@ impl Log {
     /// Returns the first offset from `start` on that may have been appended at `time` or later. This
     /// includes records that are only in the object store.
     pub fn first_appended_since(&self, start: Offset, time: TimestampMs) -> Option<Offset> {
+        let now = runtime::stamp_time();
         let state = &mut *self.core.state.borrow_mut();
         // A log that has restarted at the end of its tier may have no leader to tell these times.
-        (state.append_times).cover(state.offsets.end(), runtime::stamp_time());
-        let first = state.append_times.first_since(start, time);
+        (state.append_times).cover(state.offsets.end(), now);
+        let first = state.append_times.first_since(start, time, now);
         first.filter(|_| !is_on(Mutant::AppendTimesIgnored))
     }
 
@@ -32,10 +33,8 @@ impl Log {
     /// Malformed times are ignored, so that the copies count from their own append.
     pub fn adopt_append_times(&self, bytes: &[u8], epoch: LeaderEpoch) {
         let decode = |[end, time]: &[[u8; 8]; 2]| {
-            Some(AppendTime {
-                end: Offset::new(i64::from_be_bytes(*end))?,
-                time: TimestampMs(i64::from_be_bytes(*time)),
-            })
+            let end = Offset::new(i64::from_be_bytes(*end))?;
+            Some(AppendTime::new(end, TimestampMs(i64::from_be_bytes(*time))))
         };
         let pairs = bytes.as_chunks::<8>().0.as_chunks::<2>().0;
         if let Some(ranges) = pairs.iter().map(decode).collect()

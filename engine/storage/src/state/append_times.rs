@@ -10,6 +10,7 @@ use std::time::Duration;
 use types::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::config::{before, millis};
+use crate::mutants::append_times::{Mutant, is_on};
 
 /// The limit on a log's ranges. Beyond it, two of them are merged.
 const RANGES_MAX: usize = 256;
@@ -27,6 +28,15 @@ pub(crate) struct AppendTime {
     pub(crate) end: Offset,
     /// [`TimestampMs::NONE`] if a release without these times has appended the records.
     pub(crate) time: TimestampMs,
+    /// While `time` is in the future, the time at which that was noticed. Otherwise equal to `time`.
+    pub(crate) noticed: TimestampMs,
+}
+
+impl AppendTime {
+    pub(crate) fn new(end: Offset, time: TimestampMs) -> Self {
+        let noticed = time;
+        Self { end, time, noticed }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -55,7 +65,7 @@ impl AppendTimes {
     /// Gives a time to the records below `end` that have none.
     pub(crate) fn cover(&mut self, end: Offset, time: TimestampMs) {
         if self.end() < end {
-            self.ranges.push(AppendTime { end, time });
+            self.ranges.push(AppendTime::new(end, time));
             self.close();
         }
     }
@@ -88,8 +98,7 @@ impl AppendTimes {
         let is_open = self.is_open(now);
         match self.ranges.last_mut() {
             Some(last) if is_open && last.end <= offsets.start => {
-                last.end = offsets.end;
-                last.time = last.time.max(now);
+                *last = AppendTime::new(offsets.end, last.time.max(now));
                 true
             }
             _ => false,
@@ -117,17 +126,24 @@ impl AppendTimes {
         while self.ranges.len() >= RANGES_MAX {
             self.merge(self.cheapest_merge(now));
         }
-        let (end, time) = (offsets.end, now);
-        self.ranges.push(AppendTime { end, time });
+        self.ranges.push(AppendTime::new(offsets.end, now));
         let length = retention.map_or(i64::MAX, |age| millis(age / RANGES_PER_RETENTION));
         self.open_until = TimestampMs(now.0.saturating_add(length.max(1)));
     }
 
-    /// Lowers the times from a clock that was ahead, which would stop retention for that long.
-    pub(crate) fn limit(&mut self, now: TimestampMs) {
-        for range in self.ranges.iter_mut().filter(|it| it.time > now) {
-            range.time = now;
-            self.open_until = TimestampMs::NONE;
+    /// Notes the times that are in the future, which would stop retention for that long. They are
+    /// kept, because it may be the present clock that is wrong.
+    pub(crate) fn notice_future(&mut self, now: TimestampMs) {
+        for range in &mut self.ranges {
+            if range.time > now {
+                range.noticed = range.noticed.min(now);
+                self.open_until = TimestampMs::NONE;
+            } else {
+                range.noticed = range.time;
+            }
+            if is_on(Mutant::FutureTimesLowered) {
+                range.time = range.noticed;
+            }
         }
     }
 
@@ -138,10 +154,17 @@ impl AppendTimes {
     }
 
     /// Returns the first offset from `start` on that may have been appended at `time` or later.
-    pub(crate) fn first_since(&self, start: Offset, time: TimestampMs) -> Option<Offset> {
+    pub(crate) fn first_since(
+        &self,
+        start: Offset,
+        time: TimestampMs,
+        now: TimestampMs,
+    ) -> Option<Offset> {
         let mut first = start;
         for range in self.from(start) {
-            if range.time >= time && range.time != TimestampMs::NONE {
+            let is_future = range.time > now && !is_on(Mutant::FutureTimesBelieved);
+            let appended = if is_future { range.noticed } else { range.time };
+            if appended >= time && appended != TimestampMs::NONE {
                 return Some(first);
             }
             first = range.end;
@@ -152,7 +175,7 @@ impl AppendTimes {
     /// Returns the first known time of the last segment, unless the log is still copying records
     /// that its leader had before.
     pub(crate) fn first_of(&self, segment: Range<Offset>) -> Option<TimestampMs> {
-        let mut times = self.from(segment.start).map(|it| it.time);
+        let mut times = self.from(segment.start).map(|it| it.noticed);
         let first = times.find(|&it| it != TimestampMs::NONE);
         first.filter(|_| self.end() <= segment.end)
     }
@@ -200,6 +223,7 @@ impl AppendTimes {
         let earlier = self.ranges.remove(index);
         if let Some(later) = self.ranges.get_mut(index) {
             later.time = later.time.max(earlier.time);
+            later.noticed = later.noticed.max(earlier.noticed);
         }
     }
 }
@@ -247,7 +271,7 @@ mod tests {
     fn a_range_has_the_time_of_its_last_append() {
         let times = two_ranges();
         assert_eq!(all(&times), [(2, 20), (4, 40)]);
-        let since = |time| times.first_since(offset(1), TimestampMs(time));
+        let since = |time| times.first_since(offset(1), TimestampMs(time), TimestampMs(50));
         let expected = [Some(offset(1)), Some(offset(2)), None];
         assert_eq!([20, 21, 41].map(since), expected);
     }
@@ -295,10 +319,12 @@ mod tests {
     }
 
     #[test]
-    fn a_time_in_the_future_is_lowered() {
+    fn a_time_counts_from_when_it_was_noticed_for_as_long_as_it_is_in_the_future() {
         let mut times = two_ranges();
-        times.limit(TimestampMs(30));
-        assert_eq!(all(&times), [(2, 20), (4, 30)]);
+        times.notice_future(TimestampMs(30));
+        times.notice_future(TimestampMs(35));
+        let since = |now| times.first_since(Offset::ZERO, TimestampMs(31), TimestampMs(now));
+        assert_eq!([39, 40].map(since), [None, Some(offset(2))]);
     }
 
     #[test]

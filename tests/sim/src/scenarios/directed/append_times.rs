@@ -1,6 +1,7 @@
 //! Records with old timestamps. They must stay for the retention time after their append, and no
 //! longer, whatever happens to their replicas meanwhile.
 
+use std::path::Path;
 use std::time::Duration;
 
 use record::NewRecord;
@@ -12,6 +13,7 @@ use wire::messages::describe_producers;
 use super::{Run, TOPIC, builder_of, move_to, plain_produce};
 use crate::checkers::{Checked, fail};
 use crate::harness::driver::Driver as _;
+use crate::harness::settings::FIRST_DIRECTORY;
 
 /// The checker for the time at which records are deleted.
 const RETENTION: &str = "retention";
@@ -55,6 +57,15 @@ impl Run {
             .into_iter()
             .filter_map(|it| self.replica(it.0));
         replicas.any(|it| it.start_offset().get() > 0)
+    }
+
+    /// Restarts the first node without its saved clock, so that it follows a step at once.
+    fn follow_step(&self, days: i64) -> Checked {
+        self.stop(1)?;
+        self.empty(1, &Path::new(FIRST_DIRECTORY).join("clock"));
+        (self.cluster.host(NodeId(1))).step_wall_clock(days * 86_400_000);
+        self.cluster.start_all();
+        self.heal()
     }
 
     fn move_replicas(&self, node: i32) -> Checked {
@@ -103,6 +114,26 @@ fn import(event: Event) -> Checked {
     Ok(())
 }
 
+/// A node follows a clock that is behind after the append, or one that is ahead during it.
+fn followed_clock(is_ahead: bool) -> Checked {
+    let run = Run::with_quick_expiry_and(1, 1, &SETTINGS)?;
+    if is_ahead {
+        run.follow_step(30)?;
+    }
+    run.write_old(1, 0)?;
+    run.follow_step(-30)?;
+    run.follow_step(if is_ahead { 0 } else { 30 })?;
+    run.simulation().run_for(Duration::from_secs(15));
+    if run.has_deleted() {
+        return fail(RETENTION, "deleted too early".to_owned());
+    }
+    run.simulation().run_for(Duration::from_secs(18));
+    if run.has_deleted() {
+        return Ok(());
+    }
+    fail(RETENTION, "kept too long".to_owned())
+}
+
 /// A producer keeps writing with one timestamp.
 fn standing_timestamps() -> Checked {
     let run = Run::with_quick_expiry_and(1, 1, &SETTINGS)?;
@@ -142,6 +173,11 @@ fn old_records_stay_for_the_retention_time_after_their_append() -> Checked {
 }
 
 #[test]
+fn a_wrong_clock_that_was_followed_neither_shortens_nor_stops_retention() -> Checked {
+    [false, true].into_iter().try_for_each(followed_clock)
+}
+
+#[test]
 fn a_segment_rolls_and_expires_although_its_timestamps_stand_still() -> Checked {
     standing_timestamps()
 }
@@ -161,6 +197,8 @@ fn the_mutants_of_append_times_are_caught() {
             }
             Mutant::UnsavedAppendsExpire => (import(Event::Crash), "too early"),
             Mutant::LeaderTimesIgnored => (import(Event::Move), "too long"),
+            Mutant::FutureTimesLowered => (followed_clock(false), "too early"),
+            Mutant::FutureTimesBelieved => (followed_clock(true), "too long"),
             Mutant::RollsByTimestampsOnly => (standing_timestamps(), "too long"),
             Mutant::ProducerSeenAtTimestamp => (producer_after_crash(), "too early"),
         };
