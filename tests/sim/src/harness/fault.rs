@@ -92,9 +92,7 @@ pub(crate) enum Class {
 impl Fault {
     /// Returns whether the fault needs a second node.
     pub(crate) fn needs_peer(self) -> bool {
-        self.is_of_links()
-            || matches!(self, Self::BlockedPort | Self::WrongClock)
-            || self.is_damage()
+        self.is_of_links() || self == Self::BlockedPort || self.is_damage()
     }
 
     /// Returns whether the fault applies to the links of its injection.

@@ -117,6 +117,7 @@ impl Cluster {
     }
 
     /// Returns whether most voters keep the right time if one more node starts with a wrong clock.
+    /// Otherwise retention rightly pauses, which only the node scenario accepts.
     fn can_outvote_clock(&self) -> bool {
         let mut nodes = self.nodes().map(|it| it.1);
         nodes.all(|it| it.clock_errors.get() == [0; 2] && it.voter_count() >= 3)
@@ -252,8 +253,12 @@ impl Cluster {
             Fault::WrongClock => {
                 self.crash(node, Crash::Process);
                 let error_ms = self.fork_rng().pick(&[-30, 8, 30]) * 86_400_000;
-                let errors = &self.node(node).clock_errors;
-                errors.update(|[current, _]| [current, error_ms]);
+                // A standalone node has to believe its clock until it has saved one.
+                let files = self.host(node).files();
+                if self.can_outvote_clock() || files.iter().any(|it| it.0.ends_with("clock")) {
+                    let errors = &self.node(node).clock_errors;
+                    errors.update(|[current, _]| [current, error_ms]);
+                }
             }
             Fault::PowerFailure => self.crash(node, Crash::Power),
             Fault::Blackout => {
