@@ -65,6 +65,10 @@ const SHARDS_KEY: &str = "riverrun.shards";
 /// The value is `grown` or `upgraded`, as in [`Shortfall`].
 const SHORTFALL_KEY: &str = "riverrun.replica.shortfall";
 
+/// Like [`VERSION_KEY`], for the stored defaults that no node's file has, as `key=value` separated by
+/// spaces.
+const ORPHANED_DEFAULTS_KEY: &str = "riverrun.orphaned.defaults";
+
 /// Handles DescribeConfigs.
 pub(crate) async fn describe_configs(
     context: &RequestContext<'_>,
@@ -120,10 +124,11 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         .filter(|entry| is_wanted(&entry.name))
         .map(|entry| config(entry, body))
         .collect();
-    for name in [VERSION_KEY, FAULTS_KEY] {
+    for name in [VERSION_KEY, FAULTS_KEY, ORPHANED_DEFAULTS_KEY] {
         if kind == RESOURCE_BROKER && keys.into_iter().flatten().any(|key| key == name) {
             let value = match name {
                 VERSION_KEY => env!("CARGO_PKG_VERSION").to_owned(),
+                ORPHANED_DEFAULTS_KEY => orphaned_defaults(context.shard),
                 _ => node_faults(context.shard),
             };
             result.configs.push(read_only(name, value));
@@ -140,6 +145,13 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         (result.configs).extend(cause.map(|it| read_only(SHORTFALL_KEY, it.to_owned())));
     }
     result
+}
+
+fn orphaned_defaults(shard: &Shard) -> String {
+    let image = shard.image();
+    let all = image.orphaned_defaults();
+    let all: Vec<String> = all.map(|(key, value)| format!("{key}={value}")).collect();
+    all.join(" ")
 }
 
 fn replica_shortfall(shard: &Shard, topic: &str) -> Option<&'static str> {

@@ -55,7 +55,7 @@ pub(crate) async fn warn_about_settings(shard: Rc<Shard>, is_voter: bool) {
     }
 }
 
-/// Warns about the stored defaults that differ from the file of a node that has just registered.
+/// Warns about the stored defaults that differ from this node's file.
 pub(crate) fn warn_about_defaults(shard: &Shard) {
     for (key, configured, effective) in shard.config.overruled_defaults(&shard.image()) {
         tracing::warn!(

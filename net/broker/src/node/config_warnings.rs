@@ -4,9 +4,11 @@ use config::{
     broker_config_warning, describe_topic_keys, group_config_warning, topic_config_warning,
 };
 use controller::Record;
+use controller::image::STORED;
 use controller::record::ConfigScope;
 use types::{ShardId, TopicId};
 
+use crate::controller::warn_about_defaults;
 use crate::shard::Shard;
 
 /// The most warnings for one metadata change, which can create thousands of topics.
@@ -16,6 +18,13 @@ const WARNINGS_MAX: usize = 20;
 pub(super) fn log(shard: &Shard, records: &[Record]) {
     if shard.id() != ShardId(0) || !shard.is_ready() {
         return;
+    }
+    let stores_defaults = |record: &Record| {
+        matches!(record, Record::ConfigsChanged(it) if it.scope == ConfigScope::AllBrokers
+            && it.changes.iter().any(|(name, _)| name.starts_with(STORED)))
+    };
+    if records.iter().any(stores_defaults) {
+        warn_about_defaults(shard);
     }
     let warnings = records.iter().flat_map(|record| match record {
         Record::TopicCreated(created) => of_topic(shard, created.topic),

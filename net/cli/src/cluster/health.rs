@@ -34,6 +34,9 @@ pub(crate) const STALE_MIRRORS: &str = "riverrun.stale.mirrors";
 /// somebody has asked for that.
 const SHORTFALL: &str = "riverrun.replica.shortfall";
 
+/// The read-only config in which a riverrun broker lists the stored defaults that no file has.
+const ORPHANED_DEFAULTS: &str = "riverrun.orphaned.defaults";
+
 const DEFAULT_FACTOR: &str = "default.replication.factor";
 
 /// The number of topics that a warning names.
@@ -64,6 +67,8 @@ pub(crate) struct Health {
     /// The topics with one replica from an earlier release. They may be meant so, and an upgrade waits
     /// for a healthy cluster, so they are no problem.
     single_replicas: Vec<String>,
+    /// The stored defaults that no node's file has. They keep data, so they are no problem.
+    orphaned_defaults: Option<String>,
     /// Whether the user may see the quorum and the log directories.
     may_describe: bool,
     /// Whether the user may see the brokers' configs.
@@ -107,6 +112,10 @@ impl Health {
             Some(node) => Admin::new(cluster).configs(&ConfigResource::Broker(node))?,
             None => Vec::new(),
         };
+        if let Some(node) = responsive.filter(|_| health.has_configs) {
+            let listed = Admin::new(cluster).broker_config(node, ORPHANED_DEFAULTS);
+            health.orphaned_defaults = listed.ok().flatten().filter(|it| !it.is_empty());
+        }
         health.find_behind(cluster);
         if members > 1 {
             health.check_level(cluster);
@@ -324,6 +333,14 @@ impl Health {
         Ok(())
     }
 
+    fn orphaned_defaults_warning(&self) -> Option<String> {
+        let settings = self.orphaned_defaults.as_ref()?;
+        Some(line(&format!(
+            "warning: these stored defaults apply although no node's file has them: {settings}; write \
+             the values that you want into all files"
+        )))
+    }
+
     fn single_replicas_warning(&self) -> Option<String> {
         let mut names: Vec<&str> = self.single_replicas.iter().map(String::as_str).collect();
         if names.len() > NAMED_TOPICS_MAX {
@@ -435,6 +452,7 @@ impl Health {
         let text = notes
             .chain(upgrade)
             .chain(self.single_replicas_warning())
+            .chain(self.orphaned_defaults_warning())
             .chain(groups)
             .chain([text])
             .collect();
@@ -456,6 +474,9 @@ impl Health {
         });
         if let Some(reason) = &self.groups_obstacle {
             json["groups_unavailable"] = reason.as_str().into();
+        }
+        if let Some(settings) = &self.orphaned_defaults {
+            json["orphaned_defaults"] = settings.as_str().into();
         }
         if !self.single_replicas.is_empty() {
             json["single_replica_topics"] = self.single_replicas.clone().into();

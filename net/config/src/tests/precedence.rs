@@ -195,6 +195,22 @@ fn offsets_expire_by_time_alone_only_if_every_file_says_so() {
 }
 
 #[test]
+fn a_removed_cleanup_policy_stays_in_force() {
+    let line = NodeConfig::parse("", &["log.cleanup.policy=compact"]).unwrap();
+    let mut fixture = Fixture::new(&[]);
+    let epoch = fixture.controller.image().broker(NodeId(1)).unwrap().epoch;
+    for config in [line, NodeConfig::default()] {
+        fixture.commit(&Request::ReportDefaults {
+            node: NodeId(1),
+            epoch,
+            defaults: config.defaults_to_store(),
+        });
+    }
+    let image = fixture.controller.image();
+    assert_eq!(image.stored_default("log.cleanup.policy"), Some("compact"));
+}
+
+#[test]
 fn the_most_specific_source_wins() {
     let mut fixture = Fixture::new(&["log.retention.ms=2"]);
     let age = |fixture: &Fixture| fixture.effective().retention_age();

@@ -4,9 +4,9 @@
 //! missing line stands for the value that has applied so far. A value that keeps less therefore
 //! takes effect only once every node has it.
 //!
-//! A missing line also stands for the built-in default once no file has the line, so that a removed
-//! line deletes nothing. It does the same until all nodes have reported, because the first node to
-//! report would otherwise decide for the others.
+//! A missing line stands for the built-in default instead if that keeps more and no file has the
+//! line, so that a removed line deletes nothing. Until all nodes have reported it stands for both,
+//! because the first node to report would otherwise decide for the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,10 +132,12 @@ fn resolve(context: &Context<'_>, draft: &mut Draft<'_>, mut changes: Changes) {
     let mut values = BTreeMap::new();
     for (key, value) in image.all_reports() {
         let present = image.stored_default(key).unwrap_or(UNSET);
+        let with_default = keeps_more(key, present, UNSET);
         let value = match value {
             UNSET if mutants::is_on(Mutant::MissingLineIsDefault) => UNSET,
-            UNSET if is_settled && in_a_file.contains(key) => present,
-            UNSET => keeps_more(key, present, UNSET),
+            // Of two cleanup policies, neither may keep more. To apply none would fill the disks.
+            UNSET if is_settled && (in_a_file.contains(key) || with_default != UNSET) => present,
+            UNSET => with_default,
             given => given,
         };
         let known = values.entry(key).or_insert(value);

@@ -71,6 +71,16 @@ impl Image {
         (self.brokers()).flat_map(move |(node, _)| self.reported_defaults(node))
     }
 
+    /// Returns the stored values that apply although no node's file has them, with their keys.
+    pub fn orphaned_defaults(&self) -> impl Iterator<Item = (&str, &str)> {
+        all_stored(&self.all_brokers_configs).filter(move |&(key, value)| {
+            value != UNSET
+                && !self.all_brokers_configs.contains_key(key)
+                && self.all_reports().any(|it| it.0 == key)
+                && self.all_reports().all(|it| it != (key, value))
+        })
+    }
+
     /// Returns whether the registered run of a clustered node has reported its defaults. One of
     /// release 0.8.0 never does.
     pub fn has_reported(&self, node: NodeId) -> bool {

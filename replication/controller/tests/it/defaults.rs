@@ -97,6 +97,18 @@ fn the_file_of_a_broker_counts_until_the_broker_is_removed() {
 }
 
 #[test]
+fn a_value_that_outlives_its_broker_is_listed_until_a_file_has_it() {
+    let mut harness = cluster(RETENTION, [UNSET, UNSET, "50"]);
+    assert_eq!(harness.image().orphaned_defaults().count(), 0);
+    harness.fence(&[3]);
+    (harness.commit(&Request::UnregisterBroker(NodeId(3)))).unwrap();
+    let orphaned: Vec<_> = harness.image().orphaned_defaults().collect();
+    assert_eq!(orphaned, [(RETENTION, "50")]);
+    start(&mut harness, 1, RETENTION, "50");
+    assert_eq!(harness.image().orphaned_defaults().count(), 0);
+}
+
+#[test]
 fn replacing_the_configs_of_brokers_keeps_the_stored_defaults() {
     let mut harness = cluster(RETENTION, ["50", "5", "5"]);
     for resource in [
