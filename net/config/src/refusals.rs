@@ -1,11 +1,14 @@
 //! Kafka's settings whose purpose is to refuse something. One that would have no effect stops the
 //! start, unless its value refuses nothing.
 
+use controller::image::UNSET;
+
 use super::error::{Location, NodeConfigError};
+use super::file::Given;
 use super::kafka_sources::KafkaSetting;
 use super::node::{self, NodeConfig};
 use super::protections::{AUTHORIZER, SWITCHES};
-use super::stored_defaults::is_stored;
+use super::stored_defaults::{is_stored, keeps_more};
 use super::unused_keys::kafka_default;
 use super::{advice, topic_keys};
 
@@ -80,7 +83,7 @@ pub(super) fn check_ignored(setting: &KafkaSetting) -> Result<(), NodeConfigErro
     remedy.map_or(Ok(()), |it| Err(setting.refused(it)))
 }
 
-/// Fails if the unknown key `key` was meant to turn a protection on, or to keep data. `name` is the setting's name
+/// Fails if the unknown key `key` was meant to turn a protection on. `name` is the setting's name
 /// for the message.
 pub(super) fn check_spelling(
     location: Location,
@@ -90,17 +93,53 @@ pub(super) fn check_spelling(
 ) -> Result<(), NodeConfigError> {
     let protects = |it: &&str| *it == AUTHORIZER || SWITCHES.contains(it) && is_false(value);
     let meant = advice::nearest_key(key).filter(protects);
-    let Some(meant) = meant.or_else(|| meant_to_keep(location, key)) else {
+    meant.map_or(Ok(()), |it| Err(misspelled(location, name, it)))
+}
+
+/// Fails if ignoring the unknown key `key` would keep less data than its author has asked for.
+pub(super) fn check_keeping(
+    location: Location,
+    name: &str,
+    key: &str,
+    value: &str,
+    given: &Given,
+) -> Result<(), NodeConfigError> {
+    let Some(meant) = meant_to_keep(location, key).filter(|_| !value.is_empty()) else {
         return Ok(());
     };
-    Err(NodeConfigError::Security {
-        location,
-        name: name.to_owned(),
-        why: format!("there is no such key; did you mean {meant}?"),
+    let (own, typed) = match advice::in_another_unit(meant) {
+        Some((own, unit)) => (own.name, advice::with_unit(value, unit)),
+        None if meant == "log.dirs" => ("data.dir", value.to_owned()),
+        None => (meant, value.to_owned()),
+    };
+    if given.contains_key(own) || default_suffices(own, &typed) {
+        return Ok(());
+    }
+    // A `RIVERRUN_*` variable must have the key's own unit.
+    let suggested = if meant == key { own } else { meant };
+    Err(misspelled(location, name, suggested))
+}
+
+/// Returns whether a key's default keeps whatever this value would.
+fn default_suffices(name: &str, typed: &str) -> bool {
+    let Some(key) = node::find(name) else {
+        return false;
+    };
+    key.read(typed).is_ok_and(|text| {
+        key.parse(&text).ok() == key.default_value()
+            || keeps_more(name, &text, UNSET) == Some(UNSET)
     })
 }
 
-/// Returns the key that keeps data for which an unknown key is a slip, or the name of its topic config.
+fn misspelled(location: Location, name: &str, meant: &str) -> NodeConfigError {
+    NodeConfigError::Security {
+        location,
+        name: name.to_owned(),
+        why: format!("there is no such key; did you mean {meant}?"),
+    }
+}
+
+/// Returns the key that keeps data of which `key` is a misspelling, or the topic config.
 fn meant_to_keep(location: Location, key: &str) -> Option<&'static str> {
     let of_topic = topic_keys::find(key).map(|row| row.key.name);
     // Scripts have variables with similar names for the directory of their own logs.
@@ -116,10 +155,7 @@ fn meant_to_keep(location: Location, key: &str) -> Option<&'static str> {
             .filter(|it| is_short && distance(it) <= SLIP_MAX)
             .min_by_key(distance)
     };
-    let meant = of_topic.filter(|it| is_stored(it)).or_else(nearest)?;
-    // A `RIVERRUN_*` variable must have the key's own unit.
-    let in_own_unit = advice::in_another_unit(key).map(|(it, _)| it.name);
-    Some(in_own_unit.unwrap_or(meant))
+    of_topic.filter(|it| is_stored(it)).or_else(nearest)
 }
 
 /// Fails if a variable asks for a protection that a node with a TOML file would lack, because such a

@@ -47,6 +47,14 @@ pub(super) fn read(
     let rest = std::mem::take(&mut reader.properties.0);
     for (name, property) in rest {
         refusals::check_ignored(&property)?;
+        let shown = property.shown_name();
+        refusals::check_keeping(
+            property.location,
+            &shown,
+            &name,
+            property.value(),
+            &reader.given,
+        )?;
         let why = advice::no_effect(&name);
         let nearest = || match advice::nearest_key(&name) {
             Some(key) => format!("there is no such key; did you mean {key}?"),

@@ -268,6 +268,7 @@ impl<'a> Variable<'a> {
         } else {
             if !is_empty {
                 refusals::check_spelling(location, &self.name, name, self.value.trim())?;
+                refusals::check_keeping(location, &self.name, name, self.value.trim(), given)?;
             }
             let Some(nearest) = advice::nearest_key(name) else {
                 return Ok(());
