@@ -88,6 +88,7 @@ pub(super) async fn erase_closed(shared: &Shared, journal: &Journal) -> io::Resu
     shared.writes.on_journal_file(marked).await?;
     let mut files = journal.free_files();
     files.sort_by_key(|it| std::cmp::Reverse(it.size));
+    let largest = files.first().map(Rc::clone);
     let mut has_deleted = false;
     for (rank, file) in files.into_iter().enumerate() {
         let Some(erasure) = file.remains.borrow().used(deadline) else {
@@ -104,7 +105,27 @@ pub(super) async fn erase_closed(shared: &Shared, journal: &Journal) -> io::Resu
     if has_deleted {
         runtime::sync_dir(&shared.layout.journal(shared.shard)).await?;
     }
-    Ok(())
+    match largest {
+        Some(other) => Box::pin(copy_start(shared, &last, &other, end + BLOCK_SIZE)).await,
+        None => Ok(()),
+    }
+}
+
+/// Copies the closing head and its mark to an erased file. They are now the only record of where the logs
+/// end, and the loss of one file must not stop the next start.
+async fn copy_start(
+    shared: &Shared,
+    from: &JournalFile,
+    to: &JournalFile,
+    size: u64,
+) -> io::Result<()> {
+    let read = from.file.read_at(0, ByteCount(size).as_usize()).await;
+    // The journal is complete without the copy.
+    let Some(bytes) = read.ok().filter(|_| size <= to.size) else {
+        return Ok(());
+    };
+    let written = to.file.write_at_synced(fs::padded(&bytes), 0);
+    shared.writes.on_journal_file(written).await
 }
 
 /// Returns whether the file of an earlier run with this head is known to have no record.

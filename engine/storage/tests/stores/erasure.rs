@@ -43,6 +43,8 @@ fn a_quiet_journal_is_erased_and_then_rests() {
         let (node, secret) = with_secret(&dir).await;
         runtime::sleep(ERASED_WHEN_QUIET).await;
         assert_eq!(places(&secret), []);
+        // The reserve shrinks some time after the checkpoint.
+        runtime::sleep(ERASED_AFTER.saturating_sub(ERASED_WHEN_QUIET)).await;
         let operations = this_node().disk_operations();
         runtime::sleep(Duration::from_hours(1)).await;
         assert_eq!(this_node().disk_operations(), operations);

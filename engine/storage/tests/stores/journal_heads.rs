@@ -138,14 +138,8 @@ both_backends!(
         corrupt(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 50);
-        let first = newest_file(&dir).await;
-        let intact = runtime::read_file(&first, ByteCount::mib(1)).await;
         node.close().await;
         corrupt(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
-        // A closing head can only tear before the other files are erased.
-        runtime::write_file_durably(&first, &intact.unwrap())
-            .await
-            .unwrap();
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 50);
         node.close().await;
@@ -252,16 +246,19 @@ fn a_truncated_newest_file_is_reported_if_it_may_have_lost_a_chunk() {
 
 /// Stops cleanly but leaves `ends` as it was and erases nothing, like releases up to 0.6.0.
 async fn close_without_recording(dir: &Path, node: Node) {
-    let paths = [dir.join("data/ends"), newest_file(dir).await];
-    let before = paths.each_ref().map(|it| this_node().content(it));
+    let mut before = Vec::new();
+    for (path, _) in this_node().files() {
+        if path.ends_with("ends") || path.to_string_lossy().contains("/journal-") {
+            before.push((this_node().content(&path), path));
+        }
+    }
+    let current = newest_file(dir).await;
     node.close().await;
-    let has_closing_head = newest_file(dir).await != paths[1];
-    for (path, content) in paths
-        .iter()
-        .zip(before)
-        .take(1 + usize::from(has_closing_head))
-    {
-        runtime::write_file_durably(path, &content).await.unwrap();
+    let newest = newest_file(dir).await;
+    for (content, path) in before {
+        if path.ends_with("ends") || (newest != current && path != newest) {
+            runtime::write_file_durably(&path, &content).await.unwrap();
+        }
     }
 }
 

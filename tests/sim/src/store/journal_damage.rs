@@ -212,14 +212,18 @@ impl Unclosed {
     }
 
     /// Undoes the closing heads, as if no file had been free for them. That is possible for each journal
-    /// to which the stop has added nothing else.
+    /// to which the stop has added nothing else. Any other loses the file with one copy of that head.
     pub(super) fn restore(&self, node: &NodeHandle) {
         let mut disk = node.copy_disk();
+        let mut seen = Vec::new();
         for head in heads(node).iter().filter(|it| it.is_closing) {
             let folder = folder_of(&head.path);
             if self.counters[&folder] + 1 == head.counter {
                 disk.replace_directory(&folder, &self.disk);
+            } else if seen.contains(&folder) {
+                disk.replace_directory(&head.path, &DiskImage::default());
             }
+            seen.push(folder);
         }
         node.restore_disk(&disk);
     }
