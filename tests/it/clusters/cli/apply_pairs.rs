@@ -21,7 +21,7 @@ const CHOICES: [(&str, &[&str]); 12] = [
         "cleanup.policy",
         &["", "delete", "compact", "compact,delete"],
     ),
-    ("retention.ms", &["-1", "90d", "30d", "1h", "6M"]),
+    ("retention.ms", &["-1", "90d", "30d", "1s", "6M"]),
     ("retention.bytes", &["-1", "1GiB", "1"]),
     ("min.compaction.lag.ms", &["90d", "30d", "0"]),
     ("segment.ms", &["30d", "1h"]),
@@ -85,7 +85,7 @@ fn start() -> Nodes {
     for id in [1, 2] {
         nodes.await_log(id, " ready");
     }
-    let own = "log.retention.ms=1h log.cleaner.min.compaction.lag.ms=0";
+    let own = "log.retention.ms=1s log.cleaner.min.compaction.lag.ms=0";
     nodes.run_ok(&format!("config set --broker 2 {own}"), b"");
     nodes
 }
@@ -154,9 +154,9 @@ fn produce(nodes: &Nodes, topic: &str, age_days: u128) {
 /// Waits until retention and compaction have removed records like those of the other topics.
 fn await_cleaning(nodes: &Nodes, pass: usize) {
     for (policy, age, size, left) in [
-        ("delete", "1h", "-1", 0),
+        ("delete", "1s", "-1", 0),
         ("delete", "-1", "1", RECORDS / 2),
-        ("compact", "1h", "-1", RECORDS - KEYS),
+        ("compact", "1s", "-1", RECORDS - KEYS),
     ] {
         let name = format!("witness-{policy}-{age}-{pass}");
         let configs = Configs::from([
