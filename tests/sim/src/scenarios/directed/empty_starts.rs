@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use broker::mutants::Mutant;
-use runtime::sim::Crash;
+use runtime::sim::{Crash, DiskImage};
 use types::NodeId;
 
 use super::{Run, TOPIC};
@@ -109,7 +109,7 @@ fn old_logs_do_not_join_the_cluster_of_an_empty_disk() -> Checked {
     run.create(TOPIC, &[2])?;
     run.write(2, 0);
     run.cluster.crash_all(Crash::Process);
-    run.empty(1, Path::new("/"));
+    run.cluster.host(FIRST).restore_disk(&DiskImage::default());
     run.cluster.empty_metadata(NodeId(2));
     run.expect_refusal(NodeId(2), "but the voters are in cluster")
 }
@@ -120,7 +120,9 @@ fn a_first_start_may_crash_at_any_time() -> Checked {
         let run = Run::new(count, voters)?;
         for operations in (0..120_u64).step_by(7) {
             run.cluster.crash_all(Crash::Process);
-            (1..=count).for_each(|it| run.empty(it, Path::new("/")));
+            for (_, broker) in run.cluster.nodes() {
+                broker.host.restore_disk(&DiskImage::default());
+            }
             let host = run.cluster.host(FIRST);
             let last = host.disk_operations() + operations;
             run.cluster.start_all();
