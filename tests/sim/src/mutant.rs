@@ -486,13 +486,25 @@ mod tests {
         let directed = [
             Broker::TruncationCancelled,
             Broker::NewLeaderAcceptsAnySequence,
+            Broker::FoundsBesideOldLogs,
+            Broker::StartsWithoutAuthorizer,
+            Broker::ServesWithoutAuthorizer,
+            Broker::LeadsWithoutAuthorizer,
+            Broker::FirstAclStopsNodes,
+            Broker::JoinsUnprotected,
+            Broker::SessionOutlivesUser,
+            Broker::SessionOutlivesPassword,
+            Broker::SessionsEndLate,
+            Broker::DisabledDeletionForwarded,
+            Broker::OwnFileDeletesTopics,
         ];
         assert_eq!(broker.count() + directed.len(), Broker::ALL.len());
         let serving = all().filter(|it| matches!(it, Mutant::Serving(_)));
         let directed = [Serving::DeletionDiscardsLetters];
         assert_eq!(serving.count() + directed.len(), Serving::ALL.len());
         let config = all().filter(|it| matches!(it, Mutant::Config(_)));
-        assert_eq!(config.count(), Config::ALL.len());
+        let directed = [Config::OwnFileDeletes];
+        assert_eq!(config.count() + directed.len(), Config::ALL.len());
         let mirror = all().filter(|it| matches!(it, Mutant::Mirror(_)));
         assert_eq!(mirror.count(), Mirror::ALL.len());
         let store = all().filter(|it| matches!(it, Mutant::Store(_)));
