@@ -19,12 +19,13 @@ impl Log {
         first.filter(|_| !is_on(Mutant::AppendTimesIgnored))
     }
 
-    /// Encodes the times for a follower: the end offset and the time of each range, as two int64.
+    /// Encodes the times for a follower: the end offset and both times of each range, as int64.
     pub fn append_times(&self) -> Bytes {
         let mut bytes = Vec::new();
         for range in self.core.state.borrow().append_times.ranges() {
             bytes.put_i64(range.end.get());
             bytes.put_i64(range.time.0);
+            bytes.put_i64(range.noticed.0);
         }
         bytes.into()
     }
@@ -32,13 +33,16 @@ impl Log {
     /// Takes the [`Log::append_times`] of the leader of `epoch`, whose log continues this one.
     /// Malformed times are ignored, so that the copies count from their own append.
     pub fn adopt_append_times(&self, bytes: &[u8], epoch: LeaderEpoch) {
-        let decode = |[end, time]: &[[u8; 8]; 2]| {
-            let end = Offset::new(i64::from_be_bytes(*end))?;
-            Some(AppendTime::new(end, TimestampMs(i64::from_be_bytes(*time))))
+        let decode = |[end, time, noticed]: &[[u8; 8]; 3]| {
+            Some(AppendTime {
+                end: Offset::new(i64::from_be_bytes(*end))?,
+                time: TimestampMs(i64::from_be_bytes(*time)),
+                noticed: TimestampMs(i64::from_be_bytes(*noticed)),
+            })
         };
-        let pairs = bytes.as_chunks::<8>().0.as_chunks::<2>().0;
-        if let Some(ranges) = pairs.iter().map(decode).collect()
-            && bytes.len() == size_of_val(pairs)
+        let entries = bytes.as_chunks::<8>().0.as_chunks::<3>().0;
+        if let Some(ranges) = entries.iter().map(decode).collect()
+            && bytes.len() == size_of_val(entries)
             && !is_on(Mutant::LeaderTimesIgnored)
         {
             (self.core.state.borrow_mut().append_times).adopt(ranges, epoch);
