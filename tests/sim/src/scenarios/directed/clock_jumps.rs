@@ -28,6 +28,9 @@ const CLOCK: &str = "clock";
 
 const DAY_MS: i64 = 86_400_000;
 
+/// Within this time all nodes have asked the voters again. Earlier votes would hide a jump.
+const VOTE_TIME: Duration = Duration::from_secs(12);
+
 /// The name of the topic, group and transactional ID that are first used during the jump.
 const LATE: &str = "late";
 
@@ -214,6 +217,7 @@ fn brief_jump(seed: u64) -> Checked {
     let by_ms = direction * run.rng.pick(&[8, 30, 3_650]) * DAY_MS;
     run.store_state(TOPIC)?;
     run.step_clocks(by_ms);
+    run.simulation().run_for(VOTE_TIME);
     run.store_state(LATE)?;
     // A producer expires at the append of another.
     run.write_as(TOPIC, 2)?;
@@ -225,6 +229,7 @@ fn brief_jump(seed: u64) -> Checked {
     run.step_clocks(-by_ms);
     run.cluster.node(killed).start(2);
     run.heal()?;
+    run.simulation().run_for(VOTE_TIME);
     run.write_as(LATE, 2)?;
     lost.extend(run.losses(LATE)?);
     let killed = run.kill_coordinator()?;
