@@ -240,7 +240,8 @@ impl Worker {
                 }
             }
         };
-        let contact = watch_contact(Rc::clone(&self.shard), Rc::clone(&self.services.replicas));
+        let replicas = Rc::clone(&self.services.replicas);
+        let contact = Box::pin(watch_contact(Rc::clone(&self.shard), replicas));
         runtime::race(contact, abort_stuck).await;
     }
 

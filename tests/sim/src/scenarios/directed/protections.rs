@@ -263,7 +263,7 @@ fn a_waiting_fetch_gets_no_record_that_was_written_after_its_password_has_gone()
 fn a_new_node_needs_the_authorizer_of_the_others_before_the_first_acl() -> Checked {
     check(Mutant::JoinsUnprotected, || {
         let rng = Rng::new(1);
-        let mut cluster = Cluster::with_seed(1, 2, &rng);
+        let cluster = Cluster::with_seed(1, 2, &rng);
         cluster.use_latest_version();
         let cluster = Rc::new(cluster);
         let run = Run { cluster, rng };
