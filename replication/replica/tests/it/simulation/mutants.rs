@@ -14,6 +14,7 @@ use crate::leader::{
     a_readded_replica_does_not_inherit_earlier_progress,
     leadership_is_confirmed_when_no_newer_leader_can_have_committed,
 };
+use crate::linger::the_wait_follows_the_jitter_and_not_the_distance;
 use crate::simulation::campaign::{ALTERED, STREAMED, SYNCED, WRITTEN, try_run};
 use crate::simulation::cluster_mutants::{self, ClusterMutant};
 use crate::simulation::world::{Kind, World};
@@ -103,9 +104,7 @@ fn detector(mutant: Mutant) -> Detector {
         | Mutant::SaturatedLinkLosesLeaders => {
             Test(load::a_leader_hands_over_only_if_other_links_are_much_faster)
         }
-        Mutant::FrameAwaitsReport => {
-            Test(crate::linger::the_wait_follows_the_jitter_and_not_the_distance)
-        }
+        Mutant::FrameAwaitsReport => Test(the_wait_follows_the_jitter_and_not_the_distance),
         Mutant::LossForgotten => SimRun(WRITTEN, 27),
         // This simulation has no reassignment, topic deletion or compaction. The cluster simulation
         // does.
