@@ -33,7 +33,7 @@ const REPORT_EXPIRY: Duration = Duration::from_millis(2_500);
 /// The interval between tests, whose traffic may have to cross links that are saturated too.
 const TEST_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a node knows of its own link.
+/// A node's measurements of its own link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LinkCondition {
     #[default]

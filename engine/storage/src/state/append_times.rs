@@ -198,7 +198,7 @@ impl AppendTimes {
         }
     }
 
-    /// What has expired needs only one range, but the first one of the active segment tells its age.
+    /// Expired records need only one range, but the first one of the active segment tells its age.
     fn merge_expired(&mut self, oldest: TimestampMs, segment: Offset) {
         loop {
             let index = usize::from(self.ranges.first().is_some_and(|it| it.end > segment));

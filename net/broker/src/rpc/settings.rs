@@ -31,7 +31,7 @@ pub struct ClusterSettings {
     pub(crate) failures_max: Option<NonZeroU32>,
     /// The protections that every node needs, as nodes exchange them.
     pub(crate) safeguards: i32,
-    /// What is wrong with the node's secrets. It keeps the node from founding a cluster.
+    /// A fault in the node's secrets, which keeps the node from founding a cluster.
     pub weakness: Option<String>,
 }
 

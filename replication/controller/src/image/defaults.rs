@@ -34,7 +34,7 @@ pub(crate) const LACKED_BROKERS: &str = "stored.lacked.brokers";
 /// The ID of the run that has reported a clustered node's defaults, among that node's configs.
 pub(crate) const REPORTED_BY: &str = "reported.by";
 
-/// What keeps clients out of a node, among that node's configs. The controller only stores it.
+/// A node's protections, among its configs. The controller only stores them.
 pub const PROTECTIONS: &str = "protections";
 
 /// Why a topic has fewer replicas than the default although nobody may have asked for that.

@@ -38,7 +38,7 @@ impl DiskImage {
         (self.births).extend(births.map(|(path, &born)| (path.clone(), born)));
     }
 
-    /// Turns the snapshot of a volume into an archive, whose files are created anew by a restore.
+    /// Turns the snapshot of a volume into an archive, whose files a restore creates again.
     #[must_use]
     pub fn into_archive(mut self) -> Self {
         self.births.clear();
