@@ -139,6 +139,11 @@ pub fn shows_page_cache(directory: &Path) -> bool {
     probed.is_ok()
 }
 
+/// Returns whether the first page of a file is in the page cache. Unlike a read, this does not load it.
+pub fn is_cached(file: &std::fs::File) -> bool {
+    crate::uring::is_first_page_cached(file)
+}
+
 /// Reports that this machine cannot run the calling test, or the rest of it.
 ///
 /// Panics if `RIVERRUN_IO_BACKEND` demands io_uring. The gate does, so that it omits nothing.

@@ -20,3 +20,7 @@ pub(crate) fn probe_page_cache(directory: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+pub(crate) fn is_first_page_cached(file: &std::fs::File) -> bool {
+    super::residency::is_resident(file, 0, 1)
+}

@@ -97,7 +97,7 @@ mod tests;
 
 pub(crate) use background::{BackgroundThreads, in_background};
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
-pub(crate) use cache_probe::probe_page_cache;
+pub(crate) use cache_probe::{is_first_page_cached, probe_page_cache};
 pub(crate) use cgroup::{memory_limit, throttled_time};
 pub use clock::start_clocks;
 pub(crate) use clock::{boot_id, cpu_wait_time, fill_random, modified_at, now, wall_clock};

@@ -43,7 +43,7 @@ async fn write(dir: &Path, logs: u64, batches: &[Bytes]) {
         log.durable_to(end).await.unwrap();
         log.start_epoch(epoch(100)).await.unwrap();
     }
-    node.close().await;
+    node.close_without_replay().await;
 }
 
 /// Reads from the first and last offset of each batch and from the gap after it. Returns the number

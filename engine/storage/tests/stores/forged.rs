@@ -128,7 +128,7 @@ both_backends!(
         for batch in [&before, &of_value(&value), &after] {
             append_durably(&node.log(0), batch).await;
         }
-        node.close().await;
+        node.close_without_replay().await;
         let log = dir.join("data/logs").join(log_id(0).directory_name());
         let length_field = ByteCount::of(&before).0 + 10;
         flip(&log.join("00000000000000000000.log"), length_field).await;

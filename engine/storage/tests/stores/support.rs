@@ -101,6 +101,7 @@ pub(crate) struct Node {
     pub(crate) dir: DataDir,
     pub(crate) store: ShardStore,
     pub(crate) blocking_work: BlockingWork,
+    pub(crate) journal_file_size: ByteCount,
 }
 
 impl Node {
@@ -117,6 +118,7 @@ impl Node {
         config: LogConfig,
     ) -> Result<Self, Error> {
         let options = without_probes_of_real_disks(options);
+        let journal_file_size = options.journal_file_size;
         let path = path.join("data");
         let dir = DataDir::open(&path, NodeId(1)).await?;
         let logs: Vec<LogId> = (0..logs).map(log_id).collect();
@@ -143,6 +145,7 @@ impl Node {
             dir,
             store,
             blocking_work,
+            journal_file_size,
         })
     }
 
@@ -156,10 +159,10 @@ impl Node {
         self.dir.close_clean().await.unwrap();
     }
 
-    /// Like [`Self::close`], for a new node with the default options whose segment is damaged next.
+    /// Like [`Self::close`], for a new node whose segment is damaged next.
     /// Until its journal has a second file, the next start would replay the first and undo the damage.
     pub(crate) async fn close_without_replay(self) {
-        let size = 2 * StoreOptions::default().journal_file_size.0;
+        let size = 2 * self.journal_file_size.0;
         while self.store.metrics().journal_size_bytes < size {
             runtime::sleep(Duration::from_millis(1)).await;
         }

@@ -40,6 +40,7 @@ async fn start(dir: &Path, mut known: KnownLogs, logs: u64) -> (Node, Option<Inc
         store: store.unwrap(),
         dir,
         blocking_work,
+        journal_file_size: tiny_options().journal_file_size,
     };
     (node, named.max(replayed.newest()))
 }

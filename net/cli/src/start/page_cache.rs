@@ -39,19 +39,11 @@ fn evict_below(path: &Path, depth: usize) {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{IoSliceMut, Write as _};
+    use std::io::Write as _;
 
-    use rustix::io::{ReadWriteFlags, preadv2};
+    use runtime::testing::is_cached;
 
     use super::*;
-
-    fn is_cached(file: &File) -> bool {
-        let mut byte = [0];
-        let buffers = &mut [IoSliceMut::new(&mut byte)];
-        // Without this, the read would start to fetch the page.
-        fadvise(file, 0, None, Advice::Random).unwrap();
-        preadv2(file, buffers, 0, ReadWriteFlags::NOWAIT) == Ok(1)
-    }
 
     #[test]
     fn the_files_of_a_start_leave_the_page_cache() {

@@ -20,6 +20,8 @@ const FRAME_SIZE: u64 = 4 << 20;
 struct Speed {
     /// Bytes per millisecond.
     rate: u64,
+    /// Whether its disk has that rate, and not its link. Frames then wait after they are sent.
+    is_disk_bound: bool,
     sync_ms: u64,
     /// The bytes per millisecond that its disk writes while it confirms nothing.
     checkpoint: Option<u64>,
@@ -28,6 +30,7 @@ struct Speed {
 const fn speed(rate: u64) -> Speed {
     Speed {
         rate,
+        is_disk_bound: false,
         sync_ms: 2,
         checkpoint: None,
     }
@@ -39,6 +42,7 @@ struct Peer {
     window: StreamWindow,
     sent_end: i64,
     link_free_at: u64,
+    disk_free_at: u64,
     /// The time at which each frame is confirmed, and its end.
     frames: VecDeque<(u64, i64)>,
     written: u64,
@@ -70,6 +74,7 @@ impl Loop {
             window: StreamWindow::new(ByteCount::mib(16)),
             sent_end: 100,
             link_free_at: 0,
+            disk_free_at: 0,
             frames: VecDeque::new(),
             written: 0,
             probe: None,
@@ -115,8 +120,11 @@ impl Loop {
             let count = count.min(FRAME_SIZE / self.batch_size);
             let size = ByteCount(count * self.batch_size);
             peer.sent_end += count.cast_signed();
-            peer.link_free_at = now + size.0 / speed.rate;
-            (peer.frames).push_back((peer.link_free_at + speed.sync_ms, peer.sent_end));
+            peer.disk_free_at = peer.disk_free_at.max(now) + size.0 / speed.rate;
+            if !speed.is_disk_bound {
+                peer.link_free_at = peer.disk_free_at;
+            }
+            (peer.frames).push_back((peer.disk_free_at + speed.sync_ms, peer.sent_end));
             let end = offset(peer.sent_end);
             peer.window.sent(end, size, end, None, at(now));
             peer.work.progress.frame_sent(size);
@@ -202,7 +210,10 @@ pub(crate) fn a_slow_follower_of_a_saturated_cluster_leaves_within_seconds() {
 
 #[test]
 pub(crate) fn nodes_that_take_turns_at_a_backlog_stay() {
-    let (burst, sustained) = (speed(40_000), speed(6_000));
+    let [burst, sustained] = [40_000, 6_000].map(|rate| Speed {
+        is_disk_bound: true,
+        ..speed(rate)
+    });
     let mut it = Loop::new(200_000, 12, 1);
     assert_eq!(it.run(10_000, [burst; 2]), None);
     assert_eq!(it.run(3_500, [sustained, burst]), None);

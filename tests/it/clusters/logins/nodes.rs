@@ -12,6 +12,20 @@ use crate::support::raw::Raw;
 use crate::support::requests::{creation, metadata, msg};
 use crate::support::{Caller, Port, wait_for};
 
+fn let_bob_read() -> m::create_acls::Request {
+    m::create_acls::Request {
+        creations: vec![m::create_acls::Creation {
+            resource_type: 2,
+            resource_name: "a".to_owned(),
+            principal: "User:bob".to_owned(),
+            host: "*".to_owned(),
+            operation: 3,
+            permission_type: 3,
+            ..Default::default()
+        }],
+    }
+}
+
 #[test]
 fn a_broker_without_an_authorizer_cannot_vouch_for_its_clients() {
     let (mut cluster, port) = (Secured::reserve("nodes-lax", 2), Port::reserve());
@@ -64,21 +78,10 @@ fn a_broker_without_an_authorizer_cannot_vouch_for_its_clients() {
     assert!(refused.contains("node 2 has no authorizer"), "{refused}");
     // Only a node that is fenced at that time can meet the first ACL while it runs.
     cluster.signal(2, "-STOP");
-    let acl = m::create_acls::Request {
-        creations: vec![m::create_acls::Creation {
-            resource_type: 2,
-            resource_name: "a".to_owned(),
-            principal: "User:bob".to_owned(),
-            host: "*".to_owned(),
-            operation: 3,
-            permission_type: 3,
-            ..Default::default()
-        }],
-    };
     let mut operator = cluster.caller();
     log_in(&mut operator, &scram(Hash::Sha256, "admin", "admin")).unwrap();
     wait_for("node 2 to be fenced", || {
-        operator.call(&acl, 1).results[0].error_code == 0
+        operator.call(&let_bob_read(), 1).results[0].error_code == 0
     });
     cluster.signal(2, "-CONT");
     cluster.await_log(2, "the cluster has ACLs, but this node has no authorizer");
