@@ -324,6 +324,7 @@ mod tests {
             topic: "t".into(),
             partition: 3,
             offset: Offset::new(7).unwrap(),
+            leader_epoch: None,
             timestamp: TimestampMs(input.timestamp.unwrap()),
             key: input.key.as_ref().map(shared),
             value: input.value.as_ref().map(shared),

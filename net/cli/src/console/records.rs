@@ -263,6 +263,7 @@ mod tests {
             topic: "t".into(),
             partition: 0,
             offset: Offset::ZERO,
+            leader_epoch: None,
             timestamp: TimestampMs(0),
             key: Some(batch.slice(..2)),
             value: Some(batch.clone()),

@@ -184,6 +184,7 @@ mod tests {
             topic: "orders".into(),
             partition: 2,
             offset: Offset::ZERO.advance(7),
+            leader_epoch: None,
             timestamp: TimestampMs(99),
             key: None,
             value: Some("hi".into()),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use types::LeaderEpoch;
 use wire::messages::{fetch, list_offsets, offset_for_leader_epoch};
 
 use super::cluster::{Cluster, Peer};
@@ -64,6 +65,11 @@ impl Consumer {
         self.cluster.await_leader(topic, partition)?;
         self.machine.assign(topic, partition, start);
         Ok(())
+    }
+
+    /// Makes the leader confirm a partition's position, whose previous record has this epoch.
+    pub(super) fn validate(&mut self, key: &PartitionKey, epoch: LeaderEpoch) {
+        self.machine.validate(&key.0, key.1, epoch);
     }
 
     /// Like [`Self::assign`] for each partition, with one Metadata request for all of them.

@@ -108,7 +108,11 @@ impl GroupConsumer {
             }
             if let Some(record) = next? {
                 let key = (record.topic.to_string(), record.partition);
-                self.returned = Some((key, Committed::at(record.offset.advance(1))));
+                let next = Committed {
+                    leader_epoch: record.leader_epoch,
+                    ..Committed::at(record.offset.advance(1))
+                };
+                self.returned = Some((key, next));
                 return Ok(Some(record));
             }
             self.mark_moved();
@@ -328,9 +332,15 @@ impl GroupConsumer {
     }
 
     fn assign(&mut self, partitions: Vec<(PartitionKey, Option<Committed>)>) -> Result<(), Error> {
-        let start = |it: Option<Committed>| it.map_or(self.start, |it| Start::At(it.offset));
-        let starts = partitions.into_iter().map(|(key, it)| (key, start(it)));
-        self.consumer.assign_all(&starts.collect::<Vec<_>>())
+        let start = |it: Option<&Committed>| it.map_or(self.start, |it| Start::At(it.offset));
+        let starts = (partitions.iter()).map(|(key, it)| (key.clone(), start(it.as_ref())));
+        self.consumer.assign_all(&starts.collect::<Vec<_>>())?;
+        for (key, committed) in partitions {
+            if let Some(epoch) = committed.and_then(|it| it.leader_epoch) {
+                self.consumer.validate(&key, epoch);
+            }
+        }
+        Ok(())
     }
 
     fn unassign(&mut self, partitions: &[PartitionKey]) {

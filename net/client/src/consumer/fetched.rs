@@ -23,6 +23,8 @@ pub struct ConsumedRecord {
     pub topic: Arc<str>,
     pub partition: i32,
     pub offset: Offset,
+    /// The leader epoch of the record's batch.
+    pub leader_epoch: Option<LeaderEpoch>,
     /// The create time or the log append time, depending on the topic's config.
     pub timestamp: TimestampMs,
     pub key: Option<Bytes>,
@@ -161,6 +163,7 @@ impl Fetched {
             topic: Arc::clone(&self.topic),
             partition: self.partition,
             offset: record.offset,
+            leader_epoch: header.leader_epoch(),
             timestamp: record.timestamp,
             key: record.key.map(shared),
             value: record.value.map(shared),

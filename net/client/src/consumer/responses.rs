@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{CollectMap, ErrorCode, Monotonic, TopicId};
+use types::{CollectMap, ErrorCode, LeaderEpoch, Monotonic, TopicId};
 use wire::messages::{fetch, list_offsets};
 
 use super::fetched::{Fetched, aborted_filter};
@@ -37,6 +37,13 @@ impl Consumer {
             if let Some(refusal) = BrokerError::of(partition.error_code, None) {
                 self.handle_error(now, &key, refusal);
             } else if let Some(assigned) = self.partitions.get_mut(&key) {
+                if let FetchState::ListOffset {
+                    timestamp: list_offsets::LATEST,
+                } = assigned.state
+                {
+                    // A quiet partition may lose records before the consumer has seen any batch.
+                    assigned.last_epoch = LeaderEpoch::new(partition.leader_epoch);
+                }
                 assigned.state = match partition.offset {
                     // No record is at or after the timestamp, so start at the end of the log.
                     ..0 => FetchState::ListOffset {

@@ -201,6 +201,7 @@ impl Fixture {
                 list_offsets::PartitionResponse {
                     partition_index: partition.partition_index,
                     offset,
+                    leader_epoch: log.elected_at.is_some().into(),
                     ..Default::default()
                 }
             };
@@ -515,5 +516,31 @@ fn a_consumer_returns_to_the_first_record_after_a_loss() {
         assert_eq!(fixture.taken.remove(&0), Some(new));
         let found = fixture.consumer.take_reset().map(|it| (it.from, it.to));
         assert_eq!(found, reset);
+    }
+}
+
+#[test]
+fn a_consumer_without_a_batch_notices_a_loss_by_the_epoch_of_its_start() {
+    for is_committed in [false, true] {
+        let mut fixture = Fixture::new(ConsumerOptions::default());
+        fixture.log(0).append(2, 0, Compression::None);
+        fixture.log(0).append(2, 0, Compression::None);
+        if is_committed {
+            (fixture.consumer).assign("t", 0, Start::At(Offset::ZERO.advance(4)));
+            fixture.consumer.validate("t", 0, types::LeaderEpoch::ZERO);
+        } else {
+            fixture.consumer.assign("t", 0, Start::End);
+            fixture.run_to_end();
+        }
+        let log = fixture.log(0);
+        log.batches.truncate(1);
+        (log.end, log.elected_at) = (2, Some(2));
+        log.append(3, 0, Compression::None);
+        for _ in 0..4 {
+            fixture.poll();
+            fixture.serve(0);
+        }
+        fixture.take(10);
+        assert_eq!(fixture.taken[&0], [2, 3, 4], "{is_committed}");
     }
 }

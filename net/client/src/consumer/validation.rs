@@ -27,6 +27,14 @@ impl Partition {
 }
 
 impl Consumer {
+    /// Makes the leader confirm a partition's position, whose previous record has this epoch.
+    pub fn validate(&mut self, topic: &str, partition: i32, epoch: LeaderEpoch) {
+        if let Some(assigned) = self.partitions.get_mut(&(topic.into(), partition)) {
+            assigned.last_epoch = Some(epoch);
+            assigned.begin_validation();
+        }
+    }
+
     pub fn handle_epoch_ends(
         &mut self,
         now: Monotonic,
