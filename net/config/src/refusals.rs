@@ -38,10 +38,15 @@ const UNENFORCED: &[(&str, &str)] = &[
     ),
 ];
 
-/// The keys that keep data, besides those that the cluster stores.
+/// Kafka's other keys for the retention. It ignores them beside one with a smaller unit.
+const KAFKAS_UNITS: [&str; 2] = ["log.retention.hours", "log.retention.minutes"];
+
+const WITHOUT_UNIT: &str = "log.retention";
+
+/// The other names that ask to keep data, besides the keys that the cluster stores.
 const OTHER_KEEPING: [&str; 3] = [
-    "log.retention.hours",
-    "log.retention.minutes",
+    "log.retention.days",
+    WITHOUT_UNIT,
     "default.replication.factor",
 ];
 
@@ -104,31 +109,58 @@ pub(super) fn check_keeping(
     value: &str,
     given: &Given,
 ) -> Result<(), NodeConfigError> {
-    let Some(meant) = meant_to_keep(location, key).filter(|_| !value.is_empty()) else {
+    let applies = |key: &str| given.get(key).map(String::as_str);
+    let endangered = endangered_key(location, key, value, applies);
+    endangered.map_or(Ok(()), |it| Err(misspelled(location, name, it)))
+}
+
+/// Fails if a setting in a unit that Kafka lacks keeps more than the value that `own` already has.
+pub(super) fn check_outranked(
+    setting: &KafkaSetting,
+    own: &str,
+    typed: &str,
+    given: &Given,
+) -> Result<(), NodeConfigError> {
+    let applies = given.get(own).map(String::as_str);
+    let is_kafkas = KAFKAS_UNITS.contains(&setting.key().as_str());
+    if applies.is_none() || is_kafkas || suffices(own, applies, typed) {
         return Ok(());
-    };
+    }
+    Err(setting.refused("another line sets this value too, and keeps less; remove one of them"))
+}
+
+/// Returns the key to write instead of `key`, if the value that `applies` to it keeps less.
+fn endangered_key<'a>(
+    location: Location,
+    key: &str,
+    value: &str,
+    applies: impl Fn(&str) -> Option<&'a str>,
+) -> Option<&'static str> {
+    let meant = meant_to_keep(location, key).filter(|_| !value.is_empty())?;
     let (own, typed) = match advice::in_another_unit(meant) {
         Some((own, unit)) => (own.name, advice::with_unit(value, unit)),
+        // Of the units that a bare number may have, days keep the most.
+        None if meant == WITHOUT_UNIT => ("log.retention.ms", advice::with_unit(value, "d")),
         None if meant == "log.dirs" => ("data.dir", value.to_owned()),
         None => (meant, value.to_owned()),
     };
-    if given.contains_key(own) || default_suffices(own, &typed) {
-        return Ok(());
-    }
     // A `RIVERRUN_*` variable must have the key's own unit.
-    let suggested = if meant == key { own } else { meant };
-    Err(misspelled(location, name, suggested))
+    let needs_own = meant == key || meant == WITHOUT_UNIT;
+    (!suffices(own, applies(own), &typed)).then_some(if needs_own { own } else { meant })
 }
 
-/// Returns whether a key's default keeps whatever this value would.
-fn default_suffices(name: &str, typed: &str) -> bool {
+/// Returns whether the value that applies to a key, or else its default, keeps whatever `typed` would.
+fn suffices(name: &str, applies: Option<&str>, typed: &str) -> bool {
     let Some(key) = node::find(name) else {
         return false;
     };
-    key.read(typed).is_ok_and(|text| {
-        key.parse(&text).ok() == key.default_value()
-            || keeps_more(name, &text, UNSET) == Some(UNSET)
-    })
+    let Ok(text) = key.read(typed) else {
+        return applies.is_some();
+    };
+    let value = applies.map_or_else(|| key.default_value(), |it| key.parse(it).ok());
+    let kept = applies.unwrap_or(UNSET);
+    key.parse(&text).ok() == value
+        || keeps_more(name, &text, kept).map_or(applies.is_some(), |it| it == kept)
 }
 
 fn misspelled(location: Location, name: &str, meant: &str) -> NodeConfigError {
@@ -143,9 +175,10 @@ fn misspelled(location: Location, name: &str, meant: &str) -> NodeConfigError {
 fn meant_to_keep(location: Location, key: &str) -> Option<&'static str> {
     let of_topic = topic_keys::find(key).map(|row| row.key.name);
     // Scripts have variables with similar names for the directory of their own logs.
-    let directories = matches!(location, Location::Line(_)).then_some("log.dirs");
+    let directories = ["log.dirs", "data.dir"].into_iter();
+    let directories = directories.filter(|_| matches!(location, Location::Line(_)));
     let stored = node::keys().map(|it| it.name).filter(|it| is_stored(it));
-    let candidates = stored.chain(OTHER_KEEPING).chain(directories);
+    let candidates = (stored.chain(KAFKAS_UNITS).chain(OTHER_KEEPING)).chain(directories);
     let prefixed = format!("log.{key}");
     let distance =
         |name: &&str| strsim::levenshtein(key, name).min(strsim::levenshtein(&prefixed, name));
@@ -158,8 +191,8 @@ fn meant_to_keep(location: Location, key: &str) -> Option<&'static str> {
     of_topic.filter(|it| is_stored(it)).or_else(nearest)
 }
 
-/// Fails if a variable asks for a protection that a node with a TOML file would lack, because such a
-/// node reads none of Kafka's variables.
+/// Fails if a variable protects or keeps something that a node with a TOML file would not, because
+/// such a node reads none of Kafka's variables.
 pub(super) fn check_unread(
     variables: &[KafkaSetting],
     config: &NodeConfig,
@@ -169,11 +202,13 @@ pub(super) fn check_unread(
         match key.as_str() {
             AUTHORIZER => config.given(AUTHORIZER).is_none(),
             key if SWITCHES.contains(&key) => is_false(value) && config.given(key).is_none(),
-            key => {
-                key.ends_with("ssl.client.auth")
-                    && value.eq_ignore_ascii_case("required")
+            "log.dirs" | "log.dir" => !value.is_empty() && config.given("data.dir").is_none(),
+            key if key.ends_with("ssl.client.auth") => {
+                value.eq_ignore_ascii_case("required")
                     && config.security.undecided_listeners().next().is_some()
             }
+            key => endangered_key(setting.location, key, value, |it| config.given(it))
+                .is_some_and(|it| it != "default.replication.factor"),
         }
     };
     let why = "Kafka's variables apply only to `serve` without a TOML file; set the key in \

@@ -158,6 +158,7 @@ impl Reader {
         for (_, name, key, unit) in found {
             if let Some(property) = self.take(&name) {
                 let typed = advice::with_unit(property.value(), unit);
+                refusals::check_outranked(&property, key, &typed, &self.given)?;
                 let shown = property.shown_name();
                 let written = property.value().to_owned();
                 let result = self.set(key, property, &typed);

@@ -45,7 +45,16 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("retention.ms", "-1", "60000"),
         ("retention.hours", "169", "168"),
         ("cleanup.policy", "compact", "delete"),
-        ("log.retension.hours", "-1", "-1\nlog.retention.hours=1"),
+        ("log.retension.hours", "-1", "-1\nlog.retention.hours=-1"),
+        ("retention.ms", "-1\nlog.retention.hours=168", "1"),
+        (
+            "log.retention.days",
+            "8\nlog.retention.hours=168",
+            "7\nlog.retention.hours=168",
+        ),
+        ("log.retension.days", "8", "7"),
+        ("log.retention", "-1", "1h"),
+        ("data.dirs", "/a", "/a\nlog.dirs=/a"),
         ("min.isync.replicas", "3", ""),
         ("log.dirz", "/a", ""),
         ("super.users", "User:a", ""),
@@ -136,6 +145,9 @@ fn a_protection_in_a_variable_is_not_dropped_beside_a_toml_file() {
             "false",
             "delete.topic.enable = false",
         ),
+        ("KAFKA_LOG_RETENTION_MS", "-1", "log.retention.ms = -1"),
+        ("KAFKA_LOG_RETENTION_HOURS", "169", "log.retention.ms = '8d'"),
+        ("KAFKA_LOG_DIRS", "/a", "data.dir = '/a'"),
     ] {
         let with = |text: &str| load(ConfigText::Toml(text.as_bytes()), &[(name, value)]).err();
         assert!(with("").unwrap().contains(name));
