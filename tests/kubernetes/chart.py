@@ -69,6 +69,10 @@ def check_safe_defaults() -> None:
     restricted = rendered({"external": external | {"allowAnonymous": True, "sourceRanges": ["10.0.0.0/8"]}})
     assert restricted.count("allocateLoadBalancerNodePorts: false") == 3
     assert "without acls.enabled" in rendered({"acls": {"superUsers": ["User:admin"]}})
+    for allows in (False, True):
+        manifest = " ".join(rendered({"tls": tls, "allowWeakerSecurity": allows}).split())
+        assert f'RIVERRUN_LISTENER_DOWNGRADE_ENABLE value: "{json.dumps(allows)}"' in manifest
+        assert ('SSL_CLIENT_AUTH value: "none"' in manifest) == allows
     assert "requiredDuringScheduling" in rendered({})
     assert "requiredDuringScheduling" not in rendered({"spread": {"machines": "preferred"}})
 

@@ -66,6 +66,8 @@ types::mutants! {
         FirstAclStopsNodes,
         /// A node joins without a protection that the other nodes have, or that it had itself.
         JoinsUnprotected,
+        /// A node that has registered before the others goes on without their protections.
+        FounderStaysUnprotected,
         /// A session goes on after its user was removed.
         SessionOutlivesUser,
         /// A session goes on after its user's password was changed.

@@ -5,7 +5,7 @@ use std::fmt;
 
 use controller::Image;
 use tls::ClientAuth;
-use types::NodeId;
+use types::{NodeId, Secret};
 
 use super::address::PLAINTEXT;
 use super::error::NodeConfigError;
@@ -21,6 +21,8 @@ pub(super) const SWITCHES: [&str; 2] = ["auto.create.topics.enable", "delete.top
 const ACLS_OFF: &str = "ACLs turned off";
 
 const CERTIFICATES_ON: &str = "client certificates on ";
+const RULES_ON: &str = "principal mapping rules on ";
+const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 
 /// Something that keeps clients out. Its text is what data directories and the metadata record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,8 +30,12 @@ pub(super) enum Protection {
     Authorizer,
     /// A listener with TLS or SASL.
     SecuredListener,
+    /// A listener with SASL.
+    Login,
     /// The listener of this name requires client certificates.
     ClientCertificates(String),
+    /// The listener of this name has rules for the subjects of certificates, which can reject some.
+    MappingRules(String),
     NoDeletion,
 }
 
@@ -38,6 +44,8 @@ impl fmt::Display for Protection {
         match self {
             Self::Authorizer => f.write_str("an authorizer"),
             Self::SecuredListener => f.write_str("TLS or SASL"),
+            Self::Login => f.write_str("SASL logins"),
+            Self::MappingRules(listener) => write!(f, "{RULES_ON}{listener}"),
             Self::ClientCertificates(listener) => write!(f, "{CERTIFICATES_ON}{listener}"),
             Self::NoDeletion => f.write_str("delete.topic.enable=false"),
         }
@@ -48,20 +56,31 @@ impl Protection {
     /// Parses the text of [`NodeConfig::protections`], and skips what a later release may add.
     fn list(text: &str) -> impl Iterator<Item = Self> {
         text.split(',').map(str::trim).filter_map(|item| {
-            let listener = item.strip_prefix(CERTIFICATES_ON).map(str::to_owned);
-            let mut others =
-                [Self::Authorizer, Self::SecuredListener, Self::NoDeletion].into_iter();
-            (listener.map(Self::ClientCertificates))
-                .or_else(|| others.find(|it| it.to_string() == item))
+            let listener = |prefix| item.strip_prefix(prefix).map(str::to_owned);
+            let others = [
+                Self::Authorizer,
+                Self::SecuredListener,
+                Self::Login,
+                Self::NoDeletion,
+            ];
+            (listener(CERTIFICATES_ON).map(Self::ClientCertificates))
+                .or_else(|| listener(RULES_ON).map(Self::MappingRules))
+                .or_else(|| others.into_iter().find(|it| it.to_string() == item))
         })
     }
 
     /// Explains why a node does not start without this protection, which `holder` has or had.
-    fn refusal(&self, holder: &str) -> String {
+    fn refusal(&self, config: &NodeConfig, holder: &str) -> String {
         let waiver = match self {
             Self::Authorizer => "set authorizer.class.name=\"\"",
+            Self::SecuredListener if !config.may_become_plaintext => {
+                "set listener.downgrade.enable=true (in the Helm chart, allowWeakerSecurity)"
+            }
             Self::SecuredListener => "write PLAINTEXT:// before the address in listen",
-            Self::ClientCertificates(_) => "set listener.name.NAME.ssl.client.auth=none",
+            Self::Login | Self::ClientCertificates(_) => {
+                "set listener.name.NAME.ssl.client.auth=none"
+            }
+            Self::MappingRules(_) => "set ssl.principal.mapping.rules=DEFAULT",
             Self::NoDeletion => "set delete.topic.enable=true",
         };
         format!(
@@ -95,6 +114,7 @@ impl NodeConfig {
         let general = [
             (Protection::Authorizer, self.has_authorizer()),
             (Protection::SecuredListener, self.has_secured_listener()),
+            (Protection::Login, self.has_sasl_listener()),
             (Protection::NoDeletion, !self.deletes_topics),
         ];
         let general = general
@@ -102,7 +122,11 @@ impl NodeConfig {
             .filter_map(|(it, has)| has.then_some(it));
         let listeners = self.listeners_with_certificates();
         let listeners = listeners.map(|it| Protection::ClientCertificates(it.name.clone()));
-        let mut all: Vec<String> = general.chain(listeners).map(|it| it.to_string()).collect();
+        let mapped = self.mapping_rules();
+        let mapped = mapped.filter(|it| it.1.is_some_and(|rules| rules.trim() != "DEFAULT"));
+        let mapped = mapped.map(|it| Protection::MappingRules(it.0.to_owned()));
+        let all = general.chain(listeners).chain(mapped);
+        let mut all: Vec<String> = all.map(|it| it.to_string()).collect();
         let is_off = !self.has_authorizer() && !self.omits(&Protection::Authorizer);
         all.extend(is_off.then(|| ACLS_OFF.to_owned()));
         all.join(",")
@@ -111,22 +135,38 @@ impl NodeConfig {
     /// Fails if the configuration leaves out one of the [`Self::protections`] of its last run.
     pub fn check_last_run(&self, protections: &str) -> Result<(), String> {
         let lost = Protection::list(protections).find(|it| self.omits(it));
-        lost.map_or(Ok(()), |it| Err(it.refusal("this node last ran with")))
+        lost.map_or(
+            Ok(()),
+            |it| Err(it.refusal(self, "this node last ran with")),
+        )
+    }
+
+    /// Fails if the configuration leaves out a protection of the nodes that this one has joined. The
+    /// node may have started before it could see them.
+    pub fn check_expected(&self, image: &Image) -> Result<(), String> {
+        let expected = image.expected_protections(self.node_id);
+        expected.map_or(Ok(()), |it| self.check_against(it, "other nodes have"))
+    }
+
+    /// Deletions are exempt, because [`Self::may_delete_topics`] covers them.
+    fn check_against(&self, protections: &str, holder: &str) -> Result<(), String> {
+        let mut theirs = Protection::list(protections);
+        let lost = theirs.find(|it| *it != Protection::NoDeletion && self.omits(it));
+        lost.map_or(Ok(()), |it| Err(it.refusal(self, holder)))
     }
 
     /// Fails if the configuration leaves out a protection that the cluster expects of this node.
     ///
-    /// A member is held only to its own last run, because a protection is turned on node by node. A
-    /// new node is held to all others, except for deletions, which [`Self::may_delete_topics`] covers.
+    /// A new node is held to all others. A member is not, because a protection is turned on node by
+    /// node.
     pub fn check_cluster(&self, image: &Image) -> Result<(), String> {
         if image.broker(self.node_id).is_some() {
-            return self.check_last_run(image.reported_protections(self.node_id));
+            self.check_last_run(image.reported_protections(self.node_id))?;
+            return self.check_expected(image);
         }
         for (node, _) in image.brokers() {
-            let mut theirs = Protection::list(image.reported_protections(node));
-            if let Some(lost) = theirs.find(|it| *it != Protection::NoDeletion && self.omits(it)) {
-                return Err(lost.refusal(&format!("node {node} of the cluster has")));
-            }
+            let holder = format!("node {node} of the cluster has");
+            self.check_against(image.reported_protections(node), &holder)?;
         }
         Ok(())
     }
@@ -163,6 +203,18 @@ impl NodeConfig {
         listeners.any(|it| it.protocol != Protocol::Plaintext)
     }
 
+    fn has_sasl_listener(&self) -> bool {
+        (self.security.listeners().iter()).any(|it| it.protocol.has_sasl())
+    }
+
+    /// Returns the listeners on which a certificate is a login, each with the rules that it was given.
+    fn mapping_rules(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        self.security.certificate_listeners().map(|it| {
+            let rules = self.security.listener(&it.name).secret(MAPPING_RULES);
+            (it.name.as_str(), rules.map(Secret::expose))
+        })
+    }
+
     fn listeners_with_certificates(&self) -> impl Iterator<Item = &ListenerSecurity> {
         let listeners = self.security.listeners().iter();
         listeners.filter(|it| self.security.client_auth(it) == ClientAuth::Required)
@@ -172,13 +224,24 @@ impl NodeConfig {
     pub(super) fn omits(&self, protection: &Protection) -> bool {
         match protection {
             Protection::Authorizer => self.given(AUTHORIZER).is_none(),
-            Protection::SecuredListener => self.has_implied_plaintext(),
+            Protection::SecuredListener if self.may_become_plaintext => {
+                self.has_implied_plaintext()
+            }
+            Protection::SecuredListener => self.is_broker() && !self.has_secured_listener(),
+            Protection::Login => {
+                let is_undecided = self.security.undecided_listeners().next().is_some();
+                self.is_broker() && is_undecided && !self.security.authenticates()
+            }
+            Protection::MappingRules(name) => {
+                self.is_broker() && self.mapping_rules().any(|it| it == (name, None))
+            }
             Protection::ClientCertificates(name) => {
                 // A listener may have been renamed together with its protocol.
                 let is_renamed = !self.security.listeners().iter().any(|it| it.name == *name)
                     && self.listeners_with_certificates().next().is_none();
                 let mut undecided = self.security.undecided_listeners();
-                self.is_broker() && undecided.any(|it| is_renamed || it.name == *name)
+                self.is_broker()
+                    && undecided.any(|it| it.name == *name || is_renamed && !it.protocol.has_sasl())
             }
             Protection::NoDeletion => self.given("delete.topic.enable").is_none(),
         }

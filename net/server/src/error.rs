@@ -106,6 +106,8 @@ pub enum LoginError {
     Untrusted,
     #[error("the cluster has ACLs, but this node has no authorizer: set authorizer.class.name")]
     NoAuthorizer,
+    #[error("this node lacks a protection of the other nodes: see `riverrun cluster health`")]
+    Unprotected,
     #[error("the client did not finish its re-authentication in time")]
     RenewalTimedOut,
     #[error("the client's user has its share of connections.max")]
@@ -234,7 +236,9 @@ impl Error {
                 ..
             } => "session_expired",
             Self::Refused { .. }
-            | Self::Login(LoginError::TooManyConnections | LoginError::NoAuthorizer) => "refused",
+            | Self::Login(
+                LoginError::TooManyConnections | LoginError::NoAuthorizer | LoginError::Unprotected,
+            ) => "refused",
             Self::Tls(_) | Self::TlsAbandoned => "tls",
             Self::Unauthenticated(Ended::TimedOut) => "authentication_timeout",
             Self::Unauthenticated(Ended::Evicted) => "evicted",

@@ -54,6 +54,10 @@ sasl:
   secretName: ""
   mechanisms: [SCRAM-SHA-512]
 
+# Whether an upgrade may turn off TLS, SASL or client certificates. If false, such nodes refuse to start, so that an
+# upgrade that omits your values does not open the cluster.
+allowWeakerSecurity: false
+
 acls:
   enabled: false
   # The principals that ACLs do not restrict, such as User:admin.

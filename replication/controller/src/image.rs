@@ -41,7 +41,7 @@ use crate::quota::{QuotaEntity, Quotas};
 use shared_map::SharedMap;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Run};
-pub use defaults::{PROTECTIONS, STORED, Shortfall, UNSET};
+pub use defaults::{EXPECTED_PROTECTIONS, PROTECTIONS, STORED, Shortfall, UNSET};
 pub use partition::{MinIsr, Partition, Reassignment, Replica, ReplicaState};
 pub use restore::Restore;
 pub use types::{BrokerEpoch, PartitionEpoch};

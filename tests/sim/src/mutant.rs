@@ -492,6 +492,7 @@ mod tests {
             Broker::LeadsWithoutAuthorizer,
             Broker::FirstAclStopsNodes,
             Broker::JoinsUnprotected,
+            Broker::FounderStaysUnprotected,
             Broker::SessionOutlivesUser,
             Broker::SessionOutlivesPassword,
             Broker::SessionsEndLate,

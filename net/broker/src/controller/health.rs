@@ -145,12 +145,16 @@ impl BrokerHealth {
         (self.health.hung_shard().is_some() && !is_on(Mutant::HungShardKeepsLease))
             || (self.is_deaf() && !is_on(Mutant::DeafBrokerKeepsLease))
             || (self.config.is_broker()
-                && self.overlooks_acls()
+                && (self.overlooks_acls() || self.lacking_protection().is_some())
                 && !is_on(Mutant::LeadsWithoutAuthorizer))
     }
 
     fn overlooks_acls(&self) -> bool {
         self.config.overlooks_acls(&self.controller.image())
+    }
+
+    fn lacking_protection(&self) -> Option<String> {
+        self.config.check_expected(&self.controller.image()).err()
     }
 
     fn cannot_persist(&self) -> bool {
@@ -181,6 +185,9 @@ impl BrokerHealth {
             let reason = "the cluster has ACLs, but this node has no authorizer, so it serves no \
                           client: set authorizer.class.name, and restart it";
             return Some(Cause::NoAuthorizer.of(node, reason));
+        }
+        if let Some(lack) = self.lacking_protection() {
+            return Some(Cause::Unprotected.of(node, format!("it serves no client: {lack}")));
         }
         let directories = self.config.data_dirs.iter().enumerate().rev();
         let conditions = directories.map(|(index, path)| (self.disk(index), path.display()));

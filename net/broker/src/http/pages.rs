@@ -256,7 +256,9 @@ impl Pages {
         let is_known = !is_login_required(config)
             || (shard.is_ready() && caller.principal != Principal::ANONYMOUS);
         // A refusal is not audited, because an open page asks every few seconds.
-        let is_known = is_known && !config.overlooks_acls(&shard.image());
+        let is_known = is_known
+            && !config.overlooks_acls(&shard.image())
+            && config.check_expected(&shard.image()).is_ok();
         let is_allowed = config.has_public_metrics
             || (is_known && caller.permits(&shard.image(), op::Describe, on::Cluster));
         if !is_allowed {

@@ -1,6 +1,7 @@
 //! Decides whether a node may serve its cluster, and whether a client's login still counts.
 
 use config::NodeConfig;
+use controller::image::EXPECTED_PROTECTIONS;
 use controller::{Image, Record};
 use sasl::Basis;
 use server::LoginError;
@@ -30,6 +31,9 @@ pub(crate) fn objection(shard: &Shard, user: &str, basis: &Basis) -> Option<Logi
     if shard.config.overlooks_acls(&image) && !is_on(Mutant::ServesWithoutAuthorizer) {
         return Some(LoginError::NoAuthorizer);
     }
+    if shard.config.check_expected(&image).is_err() && !is_on(Mutant::FounderStaysUnprotected) {
+        return Some(LoginError::Unprotected);
+    }
     let holds = match basis {
         Basis::Fixed => true,
         Basis::Scram(hash, used) => match stored_credential(&image, user, *hash) {
@@ -43,8 +47,12 @@ pub(crate) fn objection(shard: &Shard, user: &str, basis: &Basis) -> Option<Logi
 
 /// Returns whether a record can give [`objection`] a reason.
 pub(crate) fn may_end_sessions(record: &Record) -> bool {
-    matches!(
-        record,
-        Record::CredentialChanged(_) | Record::AclsCreated(_)
-    ) && !is_on(Mutant::SessionsEndLate)
+    let may_end = match record {
+        Record::CredentialChanged(_) | Record::AclsCreated(_) => true,
+        Record::ConfigsChanged(changed) => {
+            (changed.changes.iter()).any(|it| it.0.ends_with(EXPECTED_PROTECTIONS))
+        }
+        _ => false,
+    };
+    may_end && !is_on(Mutant::SessionsEndLate)
 }

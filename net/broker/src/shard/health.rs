@@ -40,6 +40,8 @@ pub(crate) enum Cause {
     MissingClaim,
     /// The cluster has ACLs, which the node would not enforce.
     NoAuthorizer,
+    /// The node has started together with others that have a protection which it lacks.
+    Unprotected,
     /// The node keeps the log of a replica that a move has dropped. Only `cluster health` gets this
     /// as a fault of the node, because it cannot ask for one of the replica.
     KeptLog,
@@ -66,6 +68,7 @@ impl Cause {
             Self::SlowFollower => "slow_follower",
             Self::MissingClaim => "missing_claim",
             Self::NoAuthorizer => "no_authorizer",
+            Self::Unprotected => "unprotected",
             Self::KeptLog => "kept_log",
             Self::FullListener => "full_listener",
             Self::OldLogs => "old_logs",

@@ -146,7 +146,11 @@ fn a_protection_in_a_variable_is_not_dropped_beside_a_toml_file() {
             "delete.topic.enable = false",
         ),
         ("KAFKA_LOG_RETENTION_MS", "-1", "log.retention.ms = -1"),
-        ("KAFKA_LOG_RETENTION_HOURS", "169", "log.retention.ms = '8d'"),
+        (
+            "KAFKA_LOG_RETENTION_HOURS",
+            "169",
+            "log.retention.ms = '8d'",
+        ),
         ("KAFKA_LOG_DIRS", "/a", "data.dir = '/a'"),
     ] {
         let with = |text: &str| load(ConfigText::Toml(text.as_bytes()), &[(name, value)]).err();
@@ -181,4 +185,32 @@ fn deletions_are_enabled_again_only_by_an_explicit_value() {
     let last = file("delete.topic.enable=false").unwrap().protections();
     let starts = |text| file(text).unwrap().check_last_run(&last).is_ok();
     assert!(!starts("") && starts("delete.topic.enable=true"));
+}
+
+#[test]
+fn logins_and_mapping_rules_end_only_with_their_waivers() {
+    let certificates = "listeners=SSL://:1\nssl.client.auth=required";
+    let rules = |it| format!("{certificates}\nssl.principal.mapping.rules={it}");
+    let (sasl, plain) = ("sasl.enabled.mechanisms=PLAIN", "listeners=PLAINTEXT://:1");
+    for (last, lacking, waived) in [
+        (
+            rules("RULE:^CN=(.*),O=A$/$1/"),
+            certificates,
+            rules("DEFAULT"),
+        ),
+        (
+            format!("listeners=SASL_SSL://:1\n{sasl}"),
+            "listeners=SSL://:1",
+            "listeners=SSL://:1\nssl.client.auth=none".to_owned(),
+        ),
+        (
+            format!("listeners=SASL_PLAINTEXT://:1\n{sasl}"),
+            "listeners=PLAINTEXT://:1\nlistener.downgrade.enable=false",
+            plain.to_owned(),
+        ),
+    ] {
+        let protections = file(&last).unwrap().protections();
+        let starts = |text: &str| file(text).unwrap().check_last_run(&protections).is_ok();
+        assert_eq!([&*last, lacking, &waived].map(starts), [true, false, true]);
+    }
 }

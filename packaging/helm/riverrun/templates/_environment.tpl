@@ -35,6 +35,7 @@ of them.
   "listen" $listen
   "advertised" $advertised
   "listener.security.protocol.map" $protocols
+  "listener.downgrade.enable" (.Values.allowWeakerSecurity | default false)
   "admin.listen" (printf "%s:9180" $bind)
   "admin.metrics.public" .Values.metrics.public
   "cluster.listen" (printf "%s:9093" $bind)
@@ -56,6 +57,8 @@ of them.
 {{- end }}
 {{- if ne .Values.tls.clientAuth "none" }}
 {{- $_ := set $keys "ssl.truststore.location" "/etc/riverrun/tls/ca.crt" }}
+{{- end }}
+{{- if or (ne .Values.tls.clientAuth "none") (and .Values.tls.secretName .Values.allowWeakerSecurity) }}
 {{- /* With SASL, this key counts only with a listener's prefix. */}}
 {{- $_ := set $keys "listener.name.internal.ssl.client.auth" .Values.tls.clientAuth }}
 {{- if .Values.external.enabled }}

@@ -17,7 +17,8 @@ use crate::decide::configs::{push_configs, reconcile};
 use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::error::DecideError;
 use crate::image::defaults::{
-    AWAITED_VOTERS, GROWN_AT, PROTECTIONS, REPORTED_BY, UPGRADED_AT, all_stored, run_number,
+    AWAITED_VOTERS, EXPECTED_PROTECTIONS, GROWN_AT, PROTECTIONS, REPORTED_BY, UPGRADED_AT,
+    all_stored, run_number,
 };
 use crate::image::{BrokerEpoch, Configs, Image, MIN_INSYNC_REPLICAS, STORED, UNSET};
 use crate::mutants::{self, Mutant};
@@ -58,6 +59,46 @@ pub(crate) fn register(context: &Context<'_>, draft: &mut Draft<'_>, registratio
     }
     let report = (registration.node, &registration.defaults);
     store(context, draft, report, changes);
+    expect_protections(before, draft, registration);
+}
+
+/// Holds nodes that start together to each other's protections. None of them may have seen the
+/// others' registrations when it checked its own file.
+fn expect_protections(before: &Image, draft: &mut Draft<'_>, registration: &Registration) {
+    let node = registration.node;
+    if let Some(known) = before.broker(node) {
+        // A new run has passed its start, at which the node checks what is expected of it.
+        if known.run != registration.run {
+            set_expected(draft, node, std::iter::empty());
+        }
+        return;
+    }
+    let others = before.brokers().map(|it| before.reported_protections(it.0));
+    set_expected(draft, node, others);
+    // In a cluster that is in use, a protection is turned on node by node, maybe with a new one.
+    if before.topic_count() == 0
+        && let Some(own) = registration.defaults.get(PROTECTIONS)
+    {
+        for (other, _) in before.brokers() {
+            let lists = before.expected_protections(other).into_iter();
+            set_expected(draft, other, lists.chain([own.as_str()]));
+        }
+    }
+}
+
+/// Expects those protections of a node that are in one of the lists, but not in its own.
+fn set_expected<'a>(draft: &mut Draft<'_>, node: NodeId, lists: impl Iterator<Item = &'a str>) {
+    let image = draft.image();
+    let own = image.reported_protections(node);
+    let is_lacking = |it: &&str| !it.is_empty() && own.split(',').all(|has| has != *it);
+    let mut lacking = BTreeSet::new();
+    lacking.extend(lists.flat_map(|it| it.split(',')).filter(is_lacking));
+    let mut text = Vec::from_iter(lacking).join(",");
+    text.truncate(text.floor_char_boundary(CONFIG_VALUE_LENGTH_MAX));
+    let value = (!text.is_empty()).then_some(text);
+    let change = Changes::from([(EXPECTED_PROTECTIONS.to_owned(), value)]);
+    let change = differences(image.broker_configs(node), change);
+    push_configs(draft, ConfigScope::Broker(node), change);
 }
 
 /// Stores the defaults of a running node, which has registered with a controller that ignored them.
@@ -145,6 +186,10 @@ fn resolve(context: &Context<'_>, draft: &mut Draft<'_>, mut changes: Changes) {
             *known = keeps_more(key, known, value);
         }
     }
+    let conflict = (values.iter())
+        .find(|&(&key, value)| value.is_empty() && image.all_reports().all(|it| it != (key, "")));
+    let before = conflict.map(|it| if is_settled { present_of(it.0) } else { UNSET });
+    changes.insert(BEFORE_CONFLICT.to_owned(), before.map(str::to_owned));
     let min_isr = (values.get(MIN_INSYNC_REPLICAS)).and_then(|it| min_isr_change(image, it));
     changes.extend((values.iter()).map(|(&key, &it)| (key.to_owned(), Some(it.to_owned()))));
     let mut changes = differences(Some(&image.all_brokers_configs), changes);

@@ -37,6 +37,9 @@ pub(crate) const REPORTED_BY: &str = "reported.by";
 /// A node's protections, among its configs. The controller only stores them.
 pub const PROTECTIONS: &str = "protections";
 
+/// The protections that other nodes had when this one joined them, and that its run lacks.
+pub const EXPECTED_PROTECTIONS: &str = "expected.protections";
+
 /// Why a topic has fewer replicas than the default although nobody may have asked for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortfall {
@@ -57,13 +60,22 @@ impl Image {
     /// Returns the keys that a node has last reported, with the values in its file.
     pub fn reported_defaults(&self, node: NodeId) -> impl Iterator<Item = (&str, &str)> {
         let all = self.broker_configs(node).into_iter().flat_map(all_stored);
-        all.filter(|it| it.0 != REPORTED_BY && it.0 != PROTECTIONS)
+        all.filter(|it| ![REPORTED_BY, PROTECTIONS, EXPECTED_PROTECTIONS].contains(&it.0))
     }
 
     /// Returns the [`PROTECTIONS`] that a node has last reported, which are empty if it had none.
     pub fn reported_protections(&self, node: NodeId) -> &str {
+        self.stored_of(node, PROTECTIONS).unwrap_or_default()
+    }
+
+    /// Returns the [`EXPECTED_PROTECTIONS`] of a node, separated by commas.
+    pub fn expected_protections(&self, node: NodeId) -> Option<&str> {
+        self.stored_of(node, EXPECTED_PROTECTIONS)
+    }
+
+    fn stored_of(&self, node: NodeId, key: &str) -> Option<&str> {
         let mut all = self.broker_configs(node).into_iter().flat_map(all_stored);
-        all.find(|it| it.0 == PROTECTIONS).map_or("", |it| it.1)
+        all.find_map(|(name, value)| (name == key).then_some(value))
     }
 
     /// Returns [`Self::reported_defaults`] of every node.
@@ -84,10 +96,9 @@ impl Image {
     /// Returns whether the registered run of a clustered node has reported its defaults. One of
     /// release 0.8.0 never does.
     pub fn has_reported(&self, node: NodeId) -> bool {
-        let mut all = self.broker_configs(node).into_iter().flat_map(all_stored);
-        let reporter = all.find(|it| it.0 == REPORTED_BY);
+        let reporter = self.stored_of(node, REPORTED_BY);
         let registered = self.broker(node).map(|it| run_number(it.run));
-        registered.is_some() && reporter.and_then(|it| it.1.parse().ok()) == registered
+        registered.is_some() && reporter.and_then(|it| it.parse().ok()) == registered
     }
 
     /// Restores invariant 10, after a change to the brokers or to their configs.

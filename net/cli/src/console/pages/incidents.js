@@ -45,6 +45,7 @@ const FAULTS = {
   slow_follower: ["is slow to replicate", "Check the latency of its links and disks", "iostat -x 1"],
   no_metadata: ["cannot be reached by other nodes", "Check the firewall for cluster.listen", "nft list ruleset"],
   no_authorizer: ["has no authorizer", "Set authorizer.class.name, and restart it", "riverrun config check FILE"],
+  unprotected: ["lacks a protection", "Add the settings of the others, and restart it", "riverrun cluster health"],
 };
 
 /** Names the transaction of a partition in a group's `held_back`. Only its producer identifies it for certain. */

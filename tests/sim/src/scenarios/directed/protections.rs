@@ -274,6 +274,27 @@ fn a_new_node_needs_the_authorizer_of_the_others_before_the_first_acl() -> Check
 }
 
 #[test]
+fn a_node_that_was_first_stops_serving_if_the_next_one_has_an_authorizer() -> Checked {
+    check(Mutant::FounderStaysUnprotected, || {
+        let rng = Rng::new(1);
+        let cluster = Rc::new(Cluster::with_seed(1, 2, &rng));
+        cluster.use_latest_version();
+        let run = Run { cluster, rng };
+        assert_eq!(run.start_with_lines(1, &[]), None);
+        assert_eq!(run.start_with_lines(2, &AUTHORIZER), None);
+        run.simulation().run_for(Duration::from_secs(1));
+        let address = run.cluster.host(NodeId(1)).address(PORT);
+        let dial = Link::dial_at(&run.cluster.context, address, NAMES_VERSION_MAX);
+        let is_closed = run.simulation().block_on(dial).is_err();
+        let failure = run.restart_with_lines(1, &[])?;
+        assert!(failure.is_some_and(|it| it.contains("other nodes have an authorizer")));
+        assert_eq!(run.start_with_lines(1, &AUTHORIZER), None);
+        run.heal()?;
+        Ok(is_closed)
+    })
+}
+
+#[test]
 fn a_topic_survives_if_any_node_disables_deletions() -> Checked {
     // Node 2 has the line, and node 1 is the controller.
     let survives = |asked, of_controller: &[&str]| -> Checked<bool> {
