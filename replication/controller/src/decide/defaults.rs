@@ -28,6 +28,10 @@ use crate::request::{Decision, Mode, Registration, Reply};
 /// Stored once every node of a cluster with topics has reported.
 const SETTLED: &str = "settled";
 
+/// The cleanup policy from before the files began to contradict each other. Until they agree, the
+/// empty policy applies, but a missing line must not come to stand for that.
+const BEFORE_CONFLICT: &str = "policy.before.conflict";
+
 /// Stored keys without their prefix, and their new values. `None` deletes one.
 type Changes = BTreeMap<String, Option<String>>;
 
@@ -115,7 +119,14 @@ pub(crate) fn report(
 
 /// Derives the values that apply again, after `draft` has removed a node.
 pub(crate) fn update(context: &Context<'_>, draft: &mut Draft<'_>) {
-    resolve(context, draft, Changes::new());
+    let stored = context.image.stored_default(MIN_INSYNC_REPLICAS);
+    let has_line = |image: &Image| {
+        (image.all_reports()).any(|it| it.0 == MIN_INSYNC_REPLICAS && Some(it.1) == stored)
+    };
+    // No record depends on this value, and one that is too high would stop writes.
+    let has_left = has_line(context.image) && !has_line(draft.image());
+    let forgotten = has_left.then_some(MIN_INSYNC_REPLICAS);
+    resolve(context, draft, forgotten, Changes::new());
 }
 
 /// Stores a node's report, and then the values that apply together with `changes`.
@@ -153,10 +164,16 @@ fn store(
     );
     let own = differences(before.broker_configs(node), own);
     push_configs(draft, ConfigScope::Broker(node), own);
-    resolve(context, draft, changes);
+    resolve(context, draft, None, changes);
 }
 
-fn resolve(context: &Context<'_>, draft: &mut Draft<'_>, mut changes: Changes) {
+/// Stores the values that apply, without regard to the present one of the key `forgotten`.
+fn resolve(
+    context: &Context<'_>,
+    draft: &mut Draft<'_>,
+    forgotten: Option<&str>,
+    mut changes: Changes,
+) {
     let is_settled = is_settled(context.image);
     if is_settled {
         changes.insert(SETTLED.to_owned(), Some(true.to_string()));
@@ -170,15 +187,20 @@ fn resolve(context: &Context<'_>, draft: &mut Draft<'_>, mut changes: Changes) {
             .filter(|it| it.1 != UNSET)
             .map(|it| it.0),
     );
+    let present_of = |key: &str| match image.stored_default(key) {
+        Some("") => image.stored_default(BEFORE_CONFLICT).unwrap_or(""),
+        stored => stored.filter(|_| forgotten != Some(key)).unwrap_or(UNSET),
+    };
     let mut values = BTreeMap::new();
     for (key, value) in image.all_reports() {
-        let present = image.stored_default(key).unwrap_or(UNSET);
+        let present = present_of(key);
         let with_default = keeps_more(key, present, UNSET);
         let value = match value {
             UNSET if mutants::is_on(Mutant::MissingLineIsDefault) => UNSET,
+            UNSET if in_a_file.contains(key) && is_settled => present,
+            UNSET if in_a_file.contains(key) || !with_default.is_empty() => with_default,
             // Of two cleanup policies, neither may keep more. To apply none would fill the disks.
-            UNSET if is_settled && (in_a_file.contains(key) || with_default != UNSET) => present,
-            UNSET => with_default,
+            UNSET if image.topic_count() > 0 => present,
             given => given,
         };
         let known = values.entry(key).or_insert(value);
@@ -186,8 +208,9 @@ fn resolve(context: &Context<'_>, draft: &mut Draft<'_>, mut changes: Changes) {
             *known = keeps_more(key, known, value);
         }
     }
-    let conflict = (values.iter())
-        .find(|&(&key, value)| value.is_empty() && image.all_reports().all(|it| it != (key, "")));
+    let conflict = (values.iter()).find(|&(&key, value)| {
+        value.is_empty() && image.all_reports().all(|it| it != (key, ""))
+    });
     let before = conflict.map(|it| if is_settled { present_of(it.0) } else { UNSET });
     changes.insert(BEFORE_CONFLICT.to_owned(), before.map(str::to_owned));
     let min_isr = (values.get(MIN_INSYNC_REPLICAS)).and_then(|it| min_isr_change(image, it));

@@ -86,8 +86,10 @@ impl Image {
     /// Returns the stored values that apply although no node's file has them, with their keys.
     pub fn orphaned_defaults(&self) -> impl Iterator<Item = (&str, &str)> {
         all_stored(&self.all_brokers_configs).filter(move |&(key, value)| {
+            // The controller itself copies `min.insync.replicas` to its plain name.
+            let is_copy = |it: &String| key == MIN_INSYNC_REPLICAS && it == value;
             value != UNSET
-                && !self.all_brokers_configs.contains_key(key)
+                && self.all_brokers_configs.get(key).is_none_or(is_copy)
                 && self.all_reports().any(|it| it.0 == key)
                 && self.all_reports().all(|it| it != (key, value))
         })

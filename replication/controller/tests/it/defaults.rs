@@ -1,6 +1,6 @@
 //! The defaults that the controller stores from the nodes' files, and the default replica counts.
 
-use controller::image::{Configs, DirectoryId, MinIsr, Shortfall, UNSET};
+use controller::image::{Configs, DirectoryId, MinIsr, PROTECTIONS, Shortfall, UNSET};
 use controller::request::{ConfigChanges, ConfigOperation, ConfigResource, NewTopic, Registration};
 use controller::{DecideError, Request, Settings, snapshot};
 use types::NodeId;
@@ -8,6 +8,7 @@ use types::NodeId;
 use crate::support::{Harness, registration, topic};
 
 const RETENTION: &str = "log.retention.ms";
+const POLICY: &str = "log.cleanup.policy";
 const MIN_ISR: &str = "min.insync.replicas";
 
 fn empty() -> Harness {
@@ -106,6 +107,60 @@ fn a_value_that_outlives_its_broker_is_listed_until_a_file_has_it() {
     assert_eq!(orphaned, [(RETENTION, "50")]);
     start(&mut harness, 1, RETENTION, "50");
     assert_eq!(harness.image().orphaned_defaults().count(), 0);
+}
+
+#[test]
+fn no_cleanup_policy_applies_only_while_the_files_contradict_each_other() {
+    let mut harness = cluster(POLICY, [UNSET; 3]);
+    let undone = ["compact", UNSET].map(|it| start(&mut harness, 2, POLICY, it));
+    assert_eq!(undone, ["", UNSET]);
+    let rolled = [1, 2, 3].map(|node| start(&mut harness, node, POLICY, "compact"));
+    assert_eq!(rolled, ["", "", "compact"]);
+    let removed = [1, 2, 3].map(|node| start(&mut harness, node, POLICY, UNSET));
+    assert_eq!(removed, ["compact"; 3]);
+
+    let mut harness = cluster(POLICY, ["compact", UNSET, UNSET]);
+    let restarted = [2, 3, 1].map(|node| start(&mut harness, node, POLICY, UNSET));
+    assert_eq!(restarted, ["", "", UNSET]);
+
+    let mut harness = empty();
+    let without_topics = ["compact", UNSET].map(|it| start(&mut harness, 1, POLICY, it));
+    assert_eq!(without_topics, ["compact", UNSET]);
+}
+
+#[test]
+fn min_insync_replicas_leaves_with_its_broker_and_is_listed_if_it_outlives_its_line() {
+    let mut harness = cluster(MIN_ISR, [UNSET; 3]);
+    assert_eq!(start(&mut harness, 4, MIN_ISR, "3"), "3");
+    assert_eq!(min_isr(&harness, "t"), 3);
+    harness.fence(&[4]);
+    (harness.commit(&Request::UnregisterBroker(NodeId(4)))).unwrap();
+    assert_eq!(min_isr(&harness, "t"), 2);
+    for value in ["3", UNSET] {
+        start(&mut harness, 1, MIN_ISR, value);
+    }
+    let orphaned: Vec<_> = harness.image().orphaned_defaults().collect();
+    assert_eq!(orphaned, [(MIN_ISR, "3")]);
+}
+
+#[test]
+fn nodes_that_start_together_are_expected_to_have_each_others_protections() {
+    let register = |harness: &mut Harness, node, run: u8, protections| {
+        let mut registration = voter(node, PROTECTIONS, protections);
+        registration.run.id = [run; 16];
+        harness.register(registration).unwrap();
+        [1, 2, 3].map(|it| {
+            let expected = harness.image().expected_protections(NodeId(it));
+            expected.unwrap_or_default().to_owned()
+        })
+    };
+    let mut harness = empty();
+    assert_eq!(register(&mut harness, 1, 1, "a"), ["", "", ""]);
+    assert_eq!(register(&mut harness, 2, 1, "a,b"), ["b", "", ""]);
+    assert_eq!(register(&mut harness, 3, 1, "b"), ["b", "", "a"]);
+    assert_eq!(register(&mut harness, 1, 2, "a,b"), ["", "", "a"]);
+    harness.create(topic(1, "t")).unwrap();
+    assert_eq!(register(&mut harness, 4, 1, "a,b,c"), ["", "", "a"]);
 }
 
 #[test]

@@ -68,6 +68,9 @@ impl ConfigSchema for Schema {
 
     /// The default of `min.insync.replicas` lies between 1 and 2, and that of any other key is 10.
     fn keeps_more<'a>(&self, key: &str, one: &'a str, other: &'a str) -> Option<&'a str> {
+        if key == "log.cleanup.policy" {
+            return Some(if one == other { one } else { "" });
+        }
         let default = if key == "min.insync.replicas" { 3 } else { 20 };
         let rank = |text: &&str| text.parse().map_or(default, |it: u32| 2 * it);
         [one, other].into_iter().max_by_key(rank)
