@@ -72,7 +72,7 @@ impl Protection {
     /// Explains why a node does not start without this protection, which `holder` has or had.
     fn refusal(&self, config: &NodeConfig, holder: &str) -> String {
         let waiver = match self {
-            Self::Authorizer => "set authorizer.class.name=\"\"",
+            Self::Authorizer => "set authorizer.class.name=\"\" in the file or with --set",
             Self::SecuredListener if !config.may_become_plaintext => {
                 "set listener.downgrade.enable=true (in the Helm chart, allowWeakerSecurity)"
             }
@@ -240,8 +240,7 @@ impl NodeConfig {
                 let is_renamed = !self.security.listeners().iter().any(|it| it.name == *name)
                     && self.listeners_with_certificates().next().is_none();
                 let mut undecided = self.security.undecided_listeners();
-                self.is_broker()
-                    && undecided.any(|it| it.name == *name || is_renamed && !it.protocol.has_sasl())
+                self.is_broker() && undecided.any(|it| it.name == *name || is_renamed && !it.protocol.has_sasl())
             }
             Protection::NoDeletion => self.given("delete.topic.enable").is_none(),
         }

@@ -178,6 +178,8 @@ fn each_listener_keeps_its_own_need_for_certificates() {
             .check_last_run(&both)
             .is_err()
     );
+    let with_logins = file("listeners=SASL_SSL://:1\nsasl.enabled.mechanisms=PLAIN").unwrap();
+    assert_eq!(with_logins.check_last_run(&both), Ok(()));
 }
 
 #[test]
