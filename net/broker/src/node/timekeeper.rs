@@ -16,6 +16,9 @@ use crate::shard::Shard;
 
 const SAVE_INTERVAL: Duration = Duration::from_mins(1);
 
+/// The lag of the voters' time above which a node warns, and the interval of that warning.
+const LAG_MAX: Duration = Duration::from_hours(1);
+
 /// The time for which a save waits for the shards, and a stop for its save. Either may hang.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -39,6 +42,19 @@ pub(super) async fn resume_clock(node: &Worker, saved: Option<SavedClock>) {
             direction = if gap_ms > 0 { "forward" } else { "backward" },
             seconds = gap_ms.unsigned_abs() / 1_000,
             "the wall clock has moved since the last run: retention and expiry ignore that for an hour, unless most voters confirm it"
+        );
+    }
+}
+
+/// A sole voter whose clock is behind holds retention back without a limit.
+fn warn_of_lag() {
+    let own = clock_jumps::own_vote().earliest(runtime::now());
+    let lag_ms = own.0.saturating_sub(runtime::expiry_time().0);
+    let lag = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
+    if lag > LAG_MAX {
+        tracing::warn!(
+            seconds = lag.as_secs(),
+            "retention and expiry wait until the voters reach this node's time: check the clocks of both"
         );
     }
 }
@@ -68,8 +84,11 @@ impl Timekeeper {
         let running = Rc::clone(&keeper);
         node.shard.tasks.spawn(Queue::Background, async move {
             loop {
-                runtime::sleep(SAVE_INTERVAL).await;
-                running.save().await;
+                for _ in 0..LAG_MAX.as_secs() / SAVE_INTERVAL.as_secs() {
+                    runtime::sleep(SAVE_INTERVAL).await;
+                    running.save().await;
+                }
+                warn_of_lag();
             }
         });
         keeper
