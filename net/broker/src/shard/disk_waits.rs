@@ -26,6 +26,8 @@ const ACKNOWLEDGEMENT_STALL_MAX: Duration = Duration::from_secs(5);
 /// The longest that a request waits for reads. It is well below the clients' default timeouts.
 pub(crate) const READ_TIME_MAX: Duration = Duration::from_secs(10);
 
+const WAIT_STEP: Duration = Duration::from_millis(500);
+
 type DiskRead<T> = Pin<Box<dyn Future<Output = Result<T, PartitionError>>>>;
 
 impl Shard {
@@ -81,27 +83,42 @@ impl Shard {
     ) -> Result<T, PartitionError> {
         let (limit, log) = (self.wait_limit(deadline), partition.log().id().incarnation);
         let abandoned = &self.abandoned_reads;
-        let hung_from = abandoned.borrow().get(&log).copied();
-        if partition.is_hung(limit) || hung_from.is_some_and(|it| it <= runtime::coarse_now()) {
+        let is_overdue = abandoned.borrow().get(&log).copied();
+        if partition.is_hung(limit) || is_overdue == Some(true) {
             return Err(partition.read_error(GaveUp::DirectoryHung));
         }
-        if hung_from.is_some() {
+        if is_overdue.is_some() {
             return Err(partition.read_error(GaveUp::RoleChanged));
         }
         let why = match partition.within(limit, Phase::Disk.during(&mut read)).await {
             Ok(result) => return result,
             Err(why) => why,
         };
-        let hung_from = match why {
-            GaveUp::RoleChanged => deadline,
-            GaveUp::TimedOut | GaveUp::DirectoryHung => runtime::coarse_now(),
+        let time_left = match why {
+            GaveUp::RoleChanged => deadline.since(runtime::coarse_now()),
+            GaveUp::TimedOut | GaveUp::DirectoryHung => Duration::ZERO,
         };
-        abandoned.borrow_mut().entry(log).or_insert(hung_from);
+        (abandoned.borrow_mut().entry(log)).or_insert_with(|| time_left.is_zero());
         let abandoned = Rc::clone(abandoned);
         self.tasks.spawn(Queue::Latency, async move {
-            let _unused = read.await;
+            if !ends_within(&mut read, time_left).await {
+                abandoned.borrow_mut().insert(log, true);
+                let _unused = read.await;
+            }
             abandoned.borrow_mut().remove(&log);
         });
         Err(partition.read_error(why))
     }
+}
+
+/// Waits in steps, so that a pause of this process does not count against the disk.
+async fn ends_within<T>(read: &mut DiskRead<T>, mut time_left: Duration) -> bool {
+    while !time_left.is_zero() {
+        let step = time_left.min(WAIT_STEP);
+        if runtime::timeout(step, &mut *read).await.is_ok() {
+            return true;
+        }
+        time_left = time_left.saturating_sub(step);
+    }
+    false
 }

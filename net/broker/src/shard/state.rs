@@ -21,9 +21,7 @@ use object_store::Store;
 use peer::Identity;
 use runtime::{BlockingWork, Queue, Semaphore, TaskGroup, Walk, Watch};
 use storage::LogId;
-use types::{
-    ByteCount, Incarnation, Monotonic, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition,
-};
+use types::{ByteCount, Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 use wire::cluster::calls::NodeFault;
 
 use super::audit_limits::AuditLimits;
@@ -84,9 +82,9 @@ pub struct Shard {
     pub(crate) metadata_slot: Semaphore,
     /// Lets the deletions of logs begin one after another.
     deletion_slot: Semaphore,
-    /// The logs with a read that its request has abandoned and that has not completed yet, and the
-    /// time from which that read counts as hung.
-    pub(super) abandoned_reads: Rc<RefCell<BTreeMap<Incarnation, Monotonic>>>,
+    /// The logs with a read that its request has abandoned and that has not completed yet, and
+    /// whether that read counts as hung.
+    pub(super) abandoned_reads: Rc<RefCell<BTreeMap<Incarnation, bool>>>,
     pub(crate) refusals: Refusals,
     pub parked: ParkedFetches,
     pub(crate) remote: Rc<Remote>,
