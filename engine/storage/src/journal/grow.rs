@@ -158,7 +158,8 @@ pub(crate) async fn make_file(
     let writes = &shared.writes;
     let open = Box::pin(File::open(path, OpenMode::Create));
     let file = writes.on_journal_file(open).await?;
-    writes.on_journal_file(file.allocate(0, size)).await?;
+    // Without `fallocate`, the zeros below allocate the file, at the pace that the budget allows.
+    writes.on_journal_file(file.try_allocate(0, size)).await?;
     let unused = Head::unused(shared.layout.run());
     let mut position = 0;
     while position < size {

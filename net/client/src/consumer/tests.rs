@@ -527,7 +527,7 @@ fn a_consumer_without_a_batch_notices_a_loss_by_the_epoch_of_its_start() {
         fixture.log(0).append(2, 0, Compression::None);
         if is_committed {
             (fixture.consumer).assign("t", 0, Start::At(Offset::ZERO.advance(4)));
-            fixture.consumer.validate("t", 0, types::LeaderEpoch::ZERO);
+            fixture.consumer.validate("t", 0, LeaderEpoch::ZERO);
         } else {
             fixture.consumer.assign("t", 0, Start::End);
             fixture.run_to_end();
