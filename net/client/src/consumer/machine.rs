@@ -59,6 +59,8 @@ pub(super) struct Partition {
     pub(super) out_of_range: Option<i64>,
     /// The leader epoch of the batch before the position, until the position has been validated.
     pub(super) last_epoch: Option<LeaderEpoch>,
+    /// Whether a validation has lowered the position since the last batch.
+    pub(super) is_rewound: bool,
 }
 
 /// The next request that a partition needs.
@@ -127,6 +129,7 @@ impl Consumer {
             unreadable_since: None,
             out_of_range: None,
             last_epoch: None,
+            is_rewound: false,
         };
         self.partitions
             .insert((Arc::from(topic), partition), assigned);

@@ -163,7 +163,7 @@ impl Consumer {
         if partition.precedes(first_epoch) && partition.begin_validation() {
             return;
         }
-        partition.last_epoch = last_epoch;
+        (partition.last_epoch, partition.is_rewound) = (last_epoch, false);
         partition.state = FetchState::Fetch { from: end };
         self.buffered += length(&bytes);
         self.fetched.push_back(Fetched {
@@ -217,7 +217,10 @@ impl Consumer {
             return;
         }
         let offset = self.fetch_offset(&key.0, key.1).filter(|_| out_of_range);
+        let is_rewound = self.partitions.get(key).is_some_and(|it| it.is_rewound);
         let reset_to = match self.options.out_of_range {
+            // The position has fallen below the log start, so all that the log has may be unread.
+            OutOfRange::End if is_rewound => Some(list_offsets::EARLIEST),
             OutOfRange::Beginning => Some(list_offsets::EARLIEST),
             OutOfRange::End => Some(list_offsets::LATEST),
             OutOfRange::Fail => None,

@@ -530,8 +530,8 @@ fn a_consumer_without_a_batch_notices_a_loss_by_the_epoch_of_its_start() {
             fixture.consumer.validate("t", 0, LeaderEpoch::ZERO);
         } else {
             fixture.consumer.assign("t", 0, Start::End);
-            fixture.run_to_end();
         }
+        fixture.run_to_end();
         let log = fixture.log(0);
         log.batches.truncate(1);
         (log.end, log.elected_at) = (2, Some(2));
@@ -543,4 +543,19 @@ fn a_consumer_without_a_batch_notices_a_loss_by_the_epoch_of_its_start() {
         fixture.take(10);
         assert_eq!(fixture.taken[&0], [2, 3, 4], "{is_committed}");
     }
+}
+
+#[test]
+fn a_position_that_a_validation_lowers_below_the_log_start_does_not_jump_to_the_end() {
+    let mut fixture = Fixture::new(ConsumerOptions {
+        out_of_range: OutOfRange::End,
+        ..ConsumerOptions::default()
+    });
+    let log = fixture.log(0);
+    (log.start, log.elected_at) = (3, Some(1));
+    log.append(3, 3, Compression::None);
+    (fixture.consumer).assign("t", 0, Start::At(Offset::ZERO.advance(4)));
+    fixture.consumer.validate("t", 0, LeaderEpoch::ZERO);
+    fixture.run_to_end();
+    assert_eq!(fixture.taken[&0], [3, 4, 5]);
 }

@@ -32,6 +32,8 @@ impl Consumer {
         if let Some(assigned) = self.partitions.get_mut(&(topic.into(), partition)) {
             assigned.last_epoch = Some(epoch);
             assigned.begin_validation();
+            // The log may also lose records later, before any batch has arrived.
+            assigned.last_epoch = Some(epoch);
         }
     }
 
@@ -60,6 +62,7 @@ impl Consumer {
             let to = if is_lost { found.end_offset } else { from };
             partition.state = FetchState::Fetch { from: to };
             if is_lost {
+                partition.is_rewound = true;
                 let reset = Reset {
                     topic: key.0.clone(),
                     partition: key.1,
