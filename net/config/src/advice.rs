@@ -324,7 +324,7 @@ fn set(key: &'static str, typed: &str) -> String {
 }
 
 /// Returns the unit for a word in its singular or plural form.
-fn unit_of(word: &str) -> Option<&'static str> {
+pub(super) fn unit_of(word: &str) -> Option<&'static str> {
     let is_match =
         |known: &str| known == word || known.len() > 2 && known.strip_suffix('s') == Some(word);
     let found = UNITS.iter().find(|(known, _)| is_match(known));

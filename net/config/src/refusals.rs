@@ -136,7 +136,14 @@ fn endangered_key<'a>(
     value: &str,
     applies: impl Fn(&str) -> Option<&'a str>,
 ) -> Option<&'static str> {
-    let meant = meant_to_keep(location, key).filter(|_| !value.is_empty())?;
+    if value.is_empty() {
+        return None;
+    }
+    let (meant, value) = if has_unknown_unit(key) {
+        (WITHOUT_UNIT, "-1")
+    } else {
+        (meant_to_keep(location, key)?, value)
+    };
     let (own, typed) = match advice::in_another_unit(meant) {
         Some((own, unit)) => (own.name, advice::with_unit(value, unit)),
         // Of the units that a bare number may have, days keep the most.
@@ -147,6 +154,18 @@ fn endangered_key<'a>(
     // A `RIVERRUN_*` variable must have the key's own unit.
     let needs_own = meant == key || meant == WITHOUT_UNIT;
     (!suffices(own, applies(own), &typed)).then_some(if needs_own { own } else { meant })
+}
+
+/// Returns whether a key is a retention in a unit such as `hrs` or `weeks`, which may mean any time.
+fn has_unknown_unit(key: &str) -> bool {
+    let unit = key.trim_start_matches("log.").strip_prefix("retention.");
+    unit.is_some_and(|it| {
+        let is_size = || it == "size" || strsim::levenshtein(it, "bytes") <= SLIP_MAX;
+        it.len() <= NAME_LENGTH_MAX
+            && !it.contains('.')
+            && advice::unit_of(it).is_none()
+            && !is_size()
+    })
 }
 
 /// Returns whether the value that applies to a key, or else its default, keeps whatever `typed` would.

@@ -54,6 +54,8 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ),
         ("log.retension.days", "8", "7"),
         ("log.retention", "-1", "1h"),
+        ("log.retention.weeks", "4", "4\nlog.retention.ms=-1"),
+        ("log.retention.mins", "43200", ""),
         ("data.dirs", "/a", "/a\nlog.dirs=/a"),
         ("min.isync.replicas", "3", ""),
         ("log.dirz", "/a", ""),
