@@ -246,9 +246,9 @@ node_keys! {
     shards_pinned: Option<bool> = "shards.pinned", Kind::Boolean, None, None;
     /// The microseconds for which an idle shard polls before it sleeps. This needs dedicated cores.
     shards_poll_us: u32 = "shards.poll.us", Kind::Integer { min: 0, max: 100_000 }, None, Some("0");
-    /// Whether naming `PLAINTEXT` as a listener's protocol lets the node start without the TLS or SASL
-    /// that it or its cluster had. Set it to false if a template generates the listeners.
-    may_become_plaintext: bool = "listener.downgrade.enable", Kind::Boolean, None, Some("true");
+    /// Whether the listeners may lose the TLS or SASL that the node or its cluster had, if their protocol
+    /// is named explicitly. Set it to false if a template generates the listeners.
+    may_downgrade: bool = "listener.downgrade.enable", Kind::Boolean, None, Some("true");
     /// Whether a topic that does not exist is created when a client requests its metadata.
     auto_create_topics: bool = "auto.create.topics.enable", Kind::Boolean, None, Some("true");
     /// Whether clients may delete topics. If not set, they may unless another node has `false`. A

@@ -20,6 +20,9 @@ pub(super) const SWITCHES: [&str; 2] = ["auto.create.topics.enable", "delete.top
 /// Stands among the protections of a node whose authorizer is explicitly empty.
 const ACLS_OFF: &str = "ACLs turned off";
 
+const DOWNGRADE: &str =
+    "set listener.downgrade.enable=true (in the Helm chart, allowWeakerSecurity)";
+
 const CERTIFICATES_ON: &str = "client certificates on ";
 const RULES_ON: &str = "principal mapping rules on ";
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
@@ -30,6 +33,8 @@ pub(super) enum Protection {
     Authorizer,
     /// A listener with TLS or SASL.
     SecuredListener,
+    /// A listener with TLS. It counts only if downgrades are disabled.
+    Tls,
     /// A listener with SASL.
     Login,
     /// The listener of this name requires client certificates.
@@ -44,6 +49,7 @@ impl fmt::Display for Protection {
         match self {
             Self::Authorizer => f.write_str("an authorizer"),
             Self::SecuredListener => f.write_str("TLS or SASL"),
+            Self::Tls => f.write_str("TLS"),
             Self::Login => f.write_str("SASL logins"),
             Self::MappingRules(listener) => write!(f, "{RULES_ON}{listener}"),
             Self::ClientCertificates(listener) => write!(f, "{CERTIFICATES_ON}{listener}"),
@@ -60,6 +66,7 @@ impl Protection {
             let others = [
                 Self::Authorizer,
                 Self::SecuredListener,
+                Self::Tls,
                 Self::Login,
                 Self::NoDeletion,
             ];
@@ -73,9 +80,8 @@ impl Protection {
     fn refusal(&self, config: &NodeConfig, holder: &str) -> String {
         let waiver = match self {
             Self::Authorizer => "set authorizer.class.name=\"\" in the file or with --set",
-            Self::SecuredListener if !config.may_become_plaintext => {
-                "set listener.downgrade.enable=true (in the Helm chart, allowWeakerSecurity)"
-            }
+            Self::Login if !config.may_downgrade => DOWNGRADE,
+            Self::Tls => DOWNGRADE,
             Self::SecuredListener => "write PLAINTEXT:// before the address in listen",
             Self::Login | Self::ClientCertificates(_) => {
                 "set listener.name.NAME.ssl.client.auth=none"
@@ -114,6 +120,7 @@ impl NodeConfig {
         let general = [
             (Protection::Authorizer, self.has_authorizer()),
             (Protection::SecuredListener, self.has_secured_listener()),
+            (Protection::Tls, self.security.has_tls_listener()),
             (Protection::Login, self.has_sasl_listener()),
             (Protection::NoDeletion, !self.deletes_topics),
         ];
@@ -145,6 +152,7 @@ impl NodeConfig {
     /// node may have started before it could see them.
     pub fn check_expected(&self, image: &Image) -> Result<(), String> {
         let expected = image.expected_protections(self.node_id);
+        let expected = expected.filter(|_| self.is_broker());
         expected.map_or(Ok(()), |it| self.check_against(it, "other nodes have"))
     }
 
@@ -224,13 +232,16 @@ impl NodeConfig {
     pub(super) fn omits(&self, protection: &Protection) -> bool {
         match protection {
             Protection::Authorizer => self.given(AUTHORIZER).is_none(),
-            Protection::SecuredListener if self.may_become_plaintext => {
-                self.has_implied_plaintext()
+            Protection::SecuredListener => self.has_implied_plaintext(),
+            Protection::Tls => {
+                self.is_broker() && !self.may_downgrade && !self.security.has_tls_listener()
             }
-            Protection::SecuredListener => self.is_broker() && !self.has_secured_listener(),
             Protection::Login => {
-                let is_undecided = self.security.undecided_listeners().next().is_some();
-                self.is_broker() && is_undecided && !self.security.authenticates()
+                let admits_anyone = |it| self.security.client_auth(it) == ClientAuth::Requested;
+                let is_unintended = !self.may_downgrade
+                    || self.security.undecided_listeners().next().is_some()
+                    || self.security.listeners().iter().any(admits_anyone);
+                self.is_broker() && !self.has_sasl_listener() && is_unintended
             }
             Protection::MappingRules(name) => {
                 self.is_broker() && self.mapping_rules().any(|it| it == (name, None))

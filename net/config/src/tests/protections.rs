@@ -212,6 +212,16 @@ fn logins_and_mapping_rules_end_only_with_their_waivers() {
             "listeners=PLAINTEXT://:1\nlistener.downgrade.enable=false",
             plain.to_owned(),
         ),
+        (
+            format!("listeners=SASL_SSL://:1\n{sasl}"),
+            "listeners=SSL://:1\nssl.client.auth=requested",
+            certificates.to_owned(),
+        ),
+        (
+            format!("listeners=SASL_SSL://:1\n{sasl}"),
+            &format!("listeners=SASL_PLAINTEXT://:1\n{sasl}\nlistener.downgrade.enable=false"),
+            format!("listeners=SASL_PLAINTEXT://:1\n{sasl}"),
+        ),
     ] {
         let protections = file(&last).unwrap().protections();
         let starts = |text: &str| file(text).unwrap().check_last_run(&protections).is_ok();

@@ -70,15 +70,15 @@ pub(crate) fn register(context: &Context<'_>, draft: &mut Draft<'_>, registratio
 /// others' registrations when it checked its own file.
 fn expect_protections(before: &Image, draft: &mut Draft<'_>, registration: &Registration) {
     let node = registration.node;
-    if let Some(known) = before.broker(node) {
-        // A new run has passed its start, at which the node checks what is expected of it.
-        if known.run != registration.run {
-            set_expected(draft, node, std::iter::empty());
-        }
-        return;
+    let others = before.brokers().filter(|it| it.0 != node);
+    let theirs = others.flat_map(|it| before.reported_protections(it.0).split(','));
+    if before.broker(node).is_some() {
+        // The node has checked its file against an image that may be older than this.
+        let expected = before.expected_protections(node).unwrap_or_default();
+        let remaining = theirs.filter(|&it| expected.split(',').any(|one| one == it));
+        return set_expected(draft, node, remaining);
     }
-    let others = before.brokers().map(|it| before.reported_protections(it.0));
-    set_expected(draft, node, others);
+    set_expected(draft, node, theirs);
     // In a cluster that is in use, a protection is turned on node by node, maybe with a new one.
     if before.topic_count() == 0
         && let Some(own) = registration.defaults.get(PROTECTIONS)

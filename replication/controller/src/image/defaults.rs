@@ -37,7 +37,7 @@ pub(crate) const REPORTED_BY: &str = "reported.by";
 /// A node's protections, among its configs. The controller only stores them.
 pub const PROTECTIONS: &str = "protections";
 
-/// The protections that other nodes had when this one joined them, and that its run lacks.
+/// The protections that other nodes had when this one joined them, and that it has lacked since.
 pub const EXPECTED_PROTECTIONS: &str = "expected.protections";
 
 /// Why a topic has fewer replicas than the default although nobody may have asked for that.

@@ -158,9 +158,14 @@ fn nodes_that_start_together_are_expected_to_have_each_others_protections() {
     assert_eq!(register(&mut harness, 1, 1, "a"), ["", "", ""]);
     assert_eq!(register(&mut harness, 2, 1, "a,b"), ["b", "", ""]);
     assert_eq!(register(&mut harness, 3, 1, "b"), ["b", "", "a"]);
-    assert_eq!(register(&mut harness, 1, 2, "a,b"), ["", "", "a"]);
+    assert_eq!(register(&mut harness, 1, 2, "a"), ["b", "", "a"]);
+    assert_eq!(register(&mut harness, 1, 3, "a,b"), ["", "", "a"]);
     harness.create(topic(1, "t")).unwrap();
     assert_eq!(register(&mut harness, 4, 1, "a,b,c"), ["", "", "a"]);
+    for node in [1, 2, 4] {
+        register(&mut harness, node, 4, "b");
+    }
+    assert_eq!(register(&mut harness, 3, 4, "b"), ["", "", ""]);
 }
 
 #[test]
