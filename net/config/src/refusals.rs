@@ -110,8 +110,19 @@ pub(super) fn check_keeping(
     given: &Given,
 ) -> Result<(), NodeConfigError> {
     let applies = |key: &str| given.get(key).map(String::as_str);
-    let endangered = endangered_key(location, key, value, applies);
-    endangered.map_or(Ok(()), |it| Err(misspelled(location, name, it)))
+    let Some(meant) = endangered_key(location, key, value, applies) else {
+        return Ok(());
+    };
+    let unit = |it: &str| it.rsplit('.').next().and_then(advice::unit_of);
+    if unit(meant).is_none() || unit(meant) == unit(key) {
+        return Err(misspelled(location, name, meant));
+    }
+    // To correct only the key could turn 720 hours into 720 ms.
+    Err(NodeConfigError::Security {
+        location,
+        name: name.to_owned(),
+        why: format!("there is no such key; use {meant}, and convert the value to its unit"),
+    })
 }
 
 /// Fails if a setting in a unit that Kafka lacks keeps more than the value that `own` already has.
@@ -139,11 +150,11 @@ fn endangered_key<'a>(
     if value.is_empty() {
         return None;
     }
-    let (meant, value) = if has_unknown_unit(key) {
-        (WITHOUT_UNIT, "-1")
-    } else {
-        (meant_to_keep(location, key)?, value)
-    };
+    if let Some(own) = in_unknown_unit(key) {
+        // The value may mean any time.
+        return (applies(own) != Some("-1")).then_some(own);
+    }
+    let meant = meant_to_keep(location, key)?;
     let (own, typed) = match advice::in_another_unit(meant) {
         Some((own, unit)) => (own.name, advice::with_unit(value, unit)),
         // Of the units that a bare number may have, days keep the most.
@@ -156,15 +167,19 @@ fn endangered_key<'a>(
     (!suffices(own, applies(own), &typed)).then_some(if needs_own { own } else { meant })
 }
 
-/// Returns whether a key is a retention in a unit such as `hrs` or `weeks`, which may mean any time.
-fn has_unknown_unit(key: &str) -> bool {
-    let unit = key.trim_start_matches("log.").strip_prefix("retention.");
-    unit.is_some_and(|it| {
-        let is_size = || it == "size" || strsim::levenshtein(it, "bytes") <= SLIP_MAX;
-        it.len() <= NAME_LENGTH_MAX
-            && !it.contains('.')
-            && advice::unit_of(it).is_none()
-            && !is_size()
+/// Returns the stored key of a time that `key` gives in a unit such as `hrs` or `weeks`.
+fn in_unknown_unit(key: &str) -> Option<&'static str> {
+    let is_unknown = |word: &str| {
+        let is_size = || word == "size" || strsim::levenshtein(word, "bytes") <= SLIP_MAX;
+        word.starts_with("time.")
+            || !word.contains('.') && advice::unit_of(word).is_none() && !is_size()
+    };
+    let name = Some(key.trim_start_matches("log.")).filter(|it| it.len() <= NAME_LENGTH_MAX)?;
+    let mut stored = node::keys().map(|it| it.name).filter(|it| is_stored(it));
+    stored.find(|own| {
+        let own = own.trim_start_matches("log.");
+        let stem = (own.strip_suffix("ms")).or_else(|| own.strip_suffix("minutes"));
+        (stem.and_then(|it| name.strip_prefix(it))).is_some_and(is_unknown)
     })
 }
 
@@ -179,7 +194,7 @@ fn suffices(name: &str, applies: Option<&str>, typed: &str) -> bool {
     let value = applies.map_or_else(|| key.default_value(), |it| key.parse(it).ok());
     let kept = applies.unwrap_or(UNSET);
     key.parse(&text).ok() == value
-        || keeps_more(name, &text, kept).map_or(applies.is_some(), |it| it == kept)
+        || keeps_more(name, &text, kept).map_or_else(|| applies.is_some(), |it| it == kept)
 }
 
 fn misspelled(location: Location, name: &str, meant: &str) -> NodeConfigError {

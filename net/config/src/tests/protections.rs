@@ -55,7 +55,8 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("log.retension.days", "8", "7"),
         ("log.retention", "-1", "1h"),
         ("log.retention.weeks", "4", "4\nlog.retention.ms=-1"),
-        ("log.retention.mins", "43200", ""),
+        ("log.retention.time.hours", "720", ""),
+        ("offsets.retention.mins", "43200", ""),
         ("data.dirs", "/a", "/a\nlog.dirs=/a"),
         ("min.isync.replicas", "3", ""),
         ("log.dirz", "/a", ""),
@@ -227,4 +228,21 @@ fn logins_and_mapping_rules_end_only_with_their_waivers() {
         let starts = |text: &str| file(text).unwrap().check_last_run(&protections).is_ok();
         assert_eq!([&*last, lacking, &waived].map(starts), [true, false, true]);
     }
+}
+
+#[test]
+fn the_advice_for_another_unit_mentions_the_value() {
+    for key in ["log.retention", "log.retention.hrs"] {
+        let error = file(&format!("{key}=720")).unwrap_err();
+        assert!(error.contains("log.retention.ms, and convert"), "{error}");
+    }
+}
+
+#[test]
+fn without_downgrades_required_certificates_do_not_become_optional() {
+    let with = |lines: &str| file(&format!("listeners=SSL://:1\nssl.client.auth={lines}")).unwrap();
+    let last = with("required").protections();
+    let starts = |lines| with(lines).check_last_run(&last).is_ok();
+    assert!(starts("requested") && starts("required\nlistener.downgrade.enable=false"));
+    assert!(!starts("requested\nlistener.downgrade.enable=false"));
 }
