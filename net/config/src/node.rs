@@ -246,8 +246,8 @@ node_keys! {
     shards_pinned: Option<bool> = "shards.pinned", Kind::Boolean, None, None;
     /// The microseconds for which an idle shard polls before it sleeps. This needs dedicated cores.
     shards_poll_us: u32 = "shards.poll.us", Kind::Integer { min: 0, max: 100_000 }, None, Some("0");
-    /// Whether the listeners may lose the TLS or SASL that the node or its cluster had, if their protocol
-    /// is named explicitly. Set it to false if a template generates the listeners.
+    /// Whether the listeners may lose the TLS, SASL or required certificates that the node or its cluster
+    /// had, if their settings say so. Set it to false if a template generates those settings.
     may_downgrade: bool = "listener.downgrade.enable", Kind::Boolean, None, Some("true");
     /// Whether a topic that does not exist is created when a client requests its metadata.
     auto_create_topics: bool = "auto.create.topics.enable", Kind::Boolean, None, Some("true");

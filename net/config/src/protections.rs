@@ -80,7 +80,7 @@ impl Protection {
     fn refusal(&self, config: &NodeConfig, holder: &str) -> String {
         let waiver = match self {
             Self::Authorizer => "set authorizer.class.name=\"\" in the file or with --set",
-            Self::Login if !config.may_downgrade => DOWNGRADE,
+            Self::Login | Self::ClientCertificates(_) if !config.may_downgrade => DOWNGRADE,
             Self::Tls => DOWNGRADE,
             Self::SecuredListener => "write PLAINTEXT:// before the address in listen",
             Self::Login | Self::ClientCertificates(_) => {
@@ -152,8 +152,15 @@ impl NodeConfig {
     /// node may have started before it could see them.
     pub fn check_expected(&self, image: &Image) -> Result<(), String> {
         let expected = image.expected_protections(self.node_id);
-        let expected = expected.filter(|_| self.is_broker());
-        expected.map_or(Ok(()), |it| self.check_against(it, "other nodes have"))
+        let Some(expected) = expected.filter(|_| self.is_broker()) else {
+            return Ok(());
+        };
+        let is_held = |item: &&str| {
+            let mut lists = image.brokers().map(|it| image.reported_protections(it.0));
+            lists.any(|list| list.split(',').any(|it| it == *item))
+        };
+        let held: Vec<&str> = expected.split(',').filter(is_held).collect();
+        self.check_against(&held.join(","), "other nodes have")
     }
 
     /// Deletions are exempt, because [`Self::may_delete_topics`] covers them.
@@ -211,6 +218,10 @@ impl NodeConfig {
         listeners.any(|it| it.protocol != Protocol::Plaintext)
     }
 
+    fn has_listener(&self, name: &str) -> bool {
+        self.security.listeners().iter().any(|it| it.name == name)
+    }
+
     fn has_sasl_listener(&self) -> bool {
         (self.security.listeners().iter()).any(|it| it.protocol.has_sasl())
     }
@@ -238,18 +249,23 @@ impl NodeConfig {
             }
             Protection::Login => {
                 let admits_anyone = |it| self.security.client_auth(it) == ClientAuth::Requested;
+                let is_waived = self.given("listener.downgrade.enable").is_some();
                 let is_unintended = !self.may_downgrade
                     || self.security.undecided_listeners().next().is_some()
-                    || self.security.listeners().iter().any(admits_anyone);
+                    || !is_waived && self.security.listeners().iter().any(admits_anyone);
                 self.is_broker() && !self.has_sasl_listener() && is_unintended
             }
             Protection::MappingRules(name) => {
                 self.is_broker() && self.mapping_rules().any(|it| it == (name, None))
             }
+            Protection::ClientCertificates(name) if !self.may_downgrade => {
+                let is_kept = |it: &ListenerSecurity| it.name == *name || !self.has_listener(name);
+                self.is_broker() && !self.listeners_with_certificates().any(is_kept)
+            }
             Protection::ClientCertificates(name) => {
                 // A listener may have been renamed together with its protocol.
-                let is_renamed = !self.security.listeners().iter().any(|it| it.name == *name)
-                    && self.listeners_with_certificates().next().is_none();
+                let is_renamed =
+                    !self.has_listener(name) && self.listeners_with_certificates().next().is_none();
                 let mut undecided = self.security.undecided_listeners();
                 self.is_broker() && undecided.any(|it| it.name == *name || is_renamed && !it.protocol.has_sasl())
             }

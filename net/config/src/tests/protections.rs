@@ -216,7 +216,7 @@ fn logins_and_mapping_rules_end_only_with_their_waivers() {
         (
             format!("listeners=SASL_SSL://:1\n{sasl}"),
             "listeners=SSL://:1\nssl.client.auth=requested",
-            certificates.to_owned(),
+            "listeners=SSL://:1\nssl.client.auth=requested\nlistener.downgrade.enable=true".into(),
         ),
         (
             format!("listeners=SASL_SSL://:1\n{sasl}"),
