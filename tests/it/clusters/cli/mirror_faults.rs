@@ -423,15 +423,20 @@ fn a_mirror_keeps_deleted_records_until_its_groups_have_passed_them() {
     source.run_ok("topic trim t --partitions 0 --before 4 --execute");
     source.run_ok("topic trim u --partitions 0 --before 1 --execute");
     let _copier = clusters.copier("");
+    // A trim between its lookup of the start and its fetch rightly makes `consume` fail.
+    let has_only = |topic: &str, records: &[u8]| {
+        let output = target.run(&format!("consume {topic} --exit"));
+        such_that(output, |it| it.status.success() && it.stdout == records)
+    };
     wait_for("the trim of the topic without a group", || {
-        equal(&target.consumed("u"), &b"")
+        has_only("u", b"")
     });
     source.produce("t --partition 0", b"e\n");
     wait_for("the next record", || {
         equal(&target.consumed("t"), &b"b\nc\nd\ne\n")
     });
     target.run_ok("topic delete out");
-    wait_for("the trim", || equal(&target.consumed("t"), &b"e\n"));
+    wait_for("the trim", || has_only("t", b"e\n"));
 }
 
 #[test]
