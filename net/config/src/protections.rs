@@ -267,7 +267,8 @@ impl NodeConfig {
                 let is_renamed =
                     !self.has_listener(name) && self.listeners_with_certificates().next().is_none();
                 let mut undecided = self.security.undecided_listeners();
-                self.is_broker() && undecided.any(|it| it.name == *name || is_renamed && !it.protocol.has_sasl())
+                self.is_broker()
+                    && undecided.any(|it| it.name == *name || is_renamed && !it.protocol.has_sasl())
             }
             Protection::NoDeletion => self.given("delete.topic.enable").is_none(),
         }

@@ -115,10 +115,7 @@ async fn run_worker(shard: Rc<Shard>, local: Rc<LocalController>, plan: Arc<Plan
 /// Runs the steps that happen once per node. Called on shard 0.
 async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError> {
     let shard = &node.shard;
-    let (path, others) = plan.config.first_data_dir();
-    Box::pin(founding::check_lone_node(&plan.config)).await?;
-    resume_clock(node, storage::last_clock(path).await).await;
-    let first = DataDirs::open_first(path, others, shard.node()).await?;
+    let first = Box::pin(open_first(node, plan)).await?;
     let endpoints = endpoints::open(shard, &node.services).await?;
     let (listeners, acceptor) = listen(shard, plan).await?;
     let acceptor = Rc::new(acceptor);

@@ -208,9 +208,8 @@ fn resolve(
             *known = keeps_more(key, known, value);
         }
     }
-    let conflict = (values.iter()).find(|&(&key, value)| {
-        value.is_empty() && image.all_reports().all(|it| it != (key, ""))
-    });
+    let conflict = (values.iter())
+        .find(|&(&key, value)| value.is_empty() && image.all_reports().all(|it| it != (key, "")));
     let before = conflict.map(|it| if is_settled { present_of(it.0) } else { UNSET });
     changes.insert(BEFORE_CONFLICT.to_owned(), before.map(str::to_owned));
     let min_isr = (values.get(MIN_INSYNC_REPLICAS)).and_then(|it| min_isr_change(image, it));
