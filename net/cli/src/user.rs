@@ -149,8 +149,8 @@ fn hashes(mechanism: Option<ScramMechanism>) -> Vec<Hash> {
     }
 }
 
-/// Puts the mechanism of this command's login last. Each change is a request of its own, and users
-/// who change their own credential end their session with it.
+/// Puts the mechanism of this command's login last. Each change is a request of its own, and a
+/// change of the credential in use ends the session.
 fn own_last(cluster: &Cluster, mut hashes: Vec<Hash>) -> Vec<Hash> {
     let own = cluster.options().security.scram_hash();
     hashes.sort_by_key(|&it| Some(it) == own);

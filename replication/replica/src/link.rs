@@ -44,7 +44,7 @@ pub enum LinkCondition {
     Slow,
 }
 
-/// What all peers together have shown since the last tick.
+/// The combined measurements of all peers since the last tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LinkSample {
     peers: usize,

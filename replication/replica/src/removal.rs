@@ -22,7 +22,7 @@ pub enum Removal {
     Unreachable,
 }
 
-/// What a leader's node knows about an overdue follower, beyond their partition.
+/// The node-wide facts that may explain why a follower is overdue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Circumstances {
     /// Whether the follower's node [works off a backlog](crate::Load::is_busy).

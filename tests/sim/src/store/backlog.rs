@@ -51,7 +51,7 @@ struct Plan {
     has_pause: bool,
 }
 
-/// What a process leaves behind.
+/// The state that remains after a process has ended.
 struct Left {
     /// The durable ends of the logs.
     durable: BTreeMap<u64, Offset>,

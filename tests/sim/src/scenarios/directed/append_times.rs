@@ -24,7 +24,7 @@ const SETTINGS: [&str; 3] = [
     "log.roll.ms=10s",
 ];
 
-/// What happens ten seconds after the append.
+/// The event that occurs ten seconds after the append.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Restart,
