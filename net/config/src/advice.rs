@@ -331,6 +331,13 @@ pub(super) fn unit_of(word: &str) -> Option<&'static str> {
     found.map(|&(_, unit)| unit)
 }
 
+/// Returns whether `meant` names a unit that `written` does not. To correct only the key could then
+/// turn 720 hours into 720 ms.
+pub(super) fn changes_unit(written: &str, meant: &str) -> bool {
+    let unit = |it: &str| it.rsplit('.').next().and_then(unit_of);
+    unit(meant).is_some() && unit(meant) != unit(written)
+}
+
 /// Finds the key that differs from `name` only in its unit. Returns that key and the unit of
 /// `name`.
 pub(super) fn in_another_unit(name: &str) -> Option<(&'static Key, &'static str)> {

@@ -155,12 +155,7 @@ impl NodeConfig {
         let Some(expected) = expected.filter(|_| self.is_broker()) else {
             return Ok(());
         };
-        let is_held = |item: &&str| {
-            let mut lists = image.brokers().map(|it| image.reported_protections(it.0));
-            lists.any(|list| list.split(',').any(|it| it == *item))
-        };
-        let held: Vec<&str> = expected.split(',').filter(is_held).collect();
-        self.check_against(&held.join(","), "other nodes have")
+        self.check_against(expected, "other nodes have")
     }
 
     /// Deletions are exempt, because [`Self::may_delete_topics`] covers them.
@@ -259,8 +254,11 @@ impl NodeConfig {
                 self.is_broker() && self.mapping_rules().any(|it| it == (name, None))
             }
             Protection::ClientCertificates(name) if !self.may_downgrade => {
-                let is_kept = |it: &ListenerSecurity| it.name == *name || !self.has_listener(name);
-                self.is_broker() && !self.listeners_with_certificates().any(is_kept)
+                let is_gone = !self.has_listener(name);
+                let is_kept = |it: &ListenerSecurity| it.name == *name || is_gone;
+                let mut listeners = self.security.listeners().iter();
+                let is_replaced = is_gone && listeners.all(|it| it.protocol.has_sasl());
+                self.is_broker() && !self.listeners_with_certificates().any(is_kept) && !is_replaced
             }
             Protection::ClientCertificates(name) => {
                 // A listener may have been renamed together with its protocol.

@@ -113,11 +113,9 @@ pub(super) fn check_keeping(
     let Some(meant) = endangered_key(location, key, value, applies) else {
         return Ok(());
     };
-    let unit = |it: &str| it.rsplit('.').next().and_then(advice::unit_of);
-    if unit(meant).is_none() || unit(meant) == unit(key) {
+    if !advice::changes_unit(key, meant) {
         return Err(misspelled(location, name, meant));
     }
-    // To correct only the key could turn 720 hours into 720 ms.
     Err(NodeConfigError::Security {
         location,
         name: name.to_owned(),
@@ -150,11 +148,15 @@ fn endangered_key<'a>(
     if value.is_empty() {
         return None;
     }
-    if let Some(own) = in_unknown_unit(key) {
+    let time = meant_time(key);
+    if let Some((own, None)) = time {
         // The value may mean any time.
         return (applies(own) != Some("-1")).then_some(own);
     }
-    let meant = meant_to_keep(location, key)?;
+    let Some(meant) = meant_to_keep(location, key) else {
+        let (own, unit) = time?;
+        return (!suffices(own, applies(own), &advice::with_unit(value, unit?))).then_some(own);
+    };
     let (own, typed) = match advice::in_another_unit(meant) {
         Some((own, unit)) => (own.name, advice::with_unit(value, unit)),
         // Of the units that a bare number may have, days keep the most.
@@ -167,20 +169,25 @@ fn endangered_key<'a>(
     (!suffices(own, applies(own), &typed)).then_some(if needs_own { own } else { meant })
 }
 
-/// Returns the stored key of a time that `key` gives in a unit such as `hrs` or `weeks`.
-fn in_unknown_unit(key: &str) -> Option<&'static str> {
-    let is_unknown = |word: &str| {
-        let is_size = || word == "size" || strsim::levenshtein(word, "bytes") <= SLIP_MAX;
-        word.starts_with("time.")
-            || !word.contains('.') && advice::unit_of(word).is_none() && !is_size()
-    };
+/// Returns the stored key of the time that `key` may mean, and the unit of `key` unless that is an
+/// unknown one such as `hrs` or `weeks`.
+fn meant_time(key: &str) -> Option<(&'static str, Option<&'static str>)> {
     let name = Some(key.trim_start_matches("log.")).filter(|it| it.len() <= NAME_LENGTH_MAX)?;
-    let mut stored = node::keys().map(|it| it.name).filter(|it| is_stored(it));
-    stored.find(|own| {
-        let own = own.trim_start_matches("log.");
-        let stem = (own.strip_suffix("ms")).or_else(|| own.strip_suffix("minutes"));
-        (stem.and_then(|it| name.strip_prefix(it))).is_some_and(is_unknown)
-    })
+    let spelled_out = name.split_once(".time.").map(|it| (it.0, "time"));
+    let (stem, word) = spelled_out.or_else(|| name.rsplit_once('.'))?;
+    let stored = node::keys().map(|it| it.name).filter(|it| is_stored(it));
+    let times = stored.filter_map(|own| {
+        let name = own.trim_start_matches("log.");
+        let own_stem = (name.strip_suffix(".ms")).or_else(|| name.strip_suffix(".minutes"))?;
+        Some((strsim::levenshtein(stem, own_stem), own))
+    });
+    let (distance, own) = times.min()?;
+    let unit = advice::unit_of(word);
+    let is_size = unit.map_or_else(
+        || word == "size" || strsim::levenshtein(word, "bytes") <= SLIP_MAX,
+        |it| it.ends_with('B'),
+    );
+    (distance <= SLIP_MAX && !is_size).then_some((own, unit))
 }
 
 /// Returns whether the value that applies to a key, or else its default, keeps whatever `typed` would.

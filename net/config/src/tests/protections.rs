@@ -57,6 +57,8 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("log.retention.weeks", "4", "4\nlog.retention.ms=-1"),
         ("log.retention.time.hours", "720", ""),
         ("offsets.retention.mins", "43200", ""),
+        ("offset.retention.days", "30", "6"),
+        ("log.retension.hrs", "720", ""),
         ("data.dirs", "/a", "/a\nlog.dirs=/a"),
         ("min.isync.replicas", "3", ""),
         ("log.dirz", "/a", ""),
@@ -236,6 +238,8 @@ fn the_advice_for_another_unit_mentions_the_value() {
         let error = file(&format!("{key}=720")).unwrap_err();
         assert!(error.contains("log.retention.ms, and convert"), "{error}");
     }
+    let error = load(ConfigText::Toml(b"log.retention = 30"), &[]).unwrap_err();
+    assert!(error.contains("log.retention.ms? Convert"), "{error}");
 }
 
 #[test]
@@ -245,4 +249,10 @@ fn without_downgrades_required_certificates_do_not_become_optional() {
     let starts = |lines| with(lines).check_last_run(&last).is_ok();
     assert!(starts("requested") && starts("required\nlistener.downgrade.enable=false"));
     assert!(!starts("requested\nlistener.downgrade.enable=false"));
+    let lines = "sasl.enabled.mechanisms=PLAIN\nlistener.downgrade.enable=false";
+    let starts_with = |listeners| {
+        let config = file(&format!("listeners={listeners}\n{lines}")).unwrap();
+        config.check_last_run(&last).is_ok()
+    };
+    assert!(starts_with("SASL_SSL://:1") && !starts_with("SASL_SSL://:1,PLAINTEXT://:2"));
 }

@@ -13,6 +13,7 @@ use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::{mirrors, tiers};
 use crate::error::DecideError;
+use crate::image::defaults::OPERATORS_MIN_ISR;
 use crate::image::{
     Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS, Restore, STORED, UNSET,
 };
@@ -114,6 +115,7 @@ fn alter_one(
     // Clients do not see the stored defaults, and cannot change them by name.
     changes.retain(|(name, _)| !name.starts_with(STORED));
     if item.resource == ConfigResource::AllBrokers {
+        note_min_isr(context.image, &mut changes);
         restore_defaults(context.image, &item.change, &mut changes);
     }
     if resource.kind == ResourceKind::Topic {
@@ -187,6 +189,14 @@ fn push_group_changes(
         changes,
     }));
     Ok(())
+}
+
+/// Records that the cluster-wide `min.insync.replicas` is an operator's, or no longer is.
+fn note_min_isr(image: &Image, changes: &mut Vec<Change>) {
+    let change = changes.iter().find(|it| it.0 == MIN_INSYNC_REPLICAS);
+    let change = change.filter(|_| image.stored_default(MIN_INSYNC_REPLICAS).is_some());
+    let note = change.map(|it| (format!("{STORED}{OPERATORS_MIN_ISR}"), it.1.clone()));
+    changes.extend(note);
 }
 
 /// Replaces a deletion of the cluster-wide `min.insync.replicas` with the value from the

@@ -17,7 +17,7 @@ use crate::decide::configs::{push_configs, reconcile};
 use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::error::DecideError;
 use crate::image::defaults::{
-    AWAITED_VOTERS, EXPECTED_PROTECTIONS, GROWN_AT, PROTECTIONS, REPORTED_BY, UPGRADED_AT,
+    AWAITED_VOTERS, EXPECTED_PROTECTIONS, GROWN_AT, OPERATORS_MIN_ISR, PROTECTIONS, REPORTED_BY, UPGRADED_AT,
     all_stored, run_number,
 };
 use crate::image::{BrokerEpoch, Configs, Image, MIN_INSYNC_REPLICAS, STORED, UNSET};
@@ -70,14 +70,10 @@ pub(crate) fn register(context: &Context<'_>, draft: &mut Draft<'_>, registratio
 /// others' registrations when it checked its own file.
 fn expect_protections(before: &Image, draft: &mut Draft<'_>, registration: &Registration) {
     let node = registration.node;
-    let others = before.brokers().filter(|it| it.0 != node);
-    let theirs = others.flat_map(|it| before.reported_protections(it.0).split(','));
     if before.broker(node).is_some() {
-        // The node has checked its file against an image that may be older than this.
-        let expected = before.expected_protections(node).unwrap_or_default();
-        let remaining = theirs.filter(|&it| expected.split(',').any(|one| one == it));
-        return set_expected(draft, node, remaining);
+        return;
     }
+    let theirs = before.brokers().map(|it| before.reported_protections(it.0));
     set_expected(draft, node, theirs);
     // In a cluster that is in use, a protection is turned on node by node, maybe with a new one.
     if before.topic_count() == 0
@@ -88,6 +84,26 @@ fn expect_protections(before: &Image, draft: &mut Draft<'_>, registration: &Regi
             set_expected(draft, other, lists.chain([own.as_str()]));
         }
     }
+}
+
+/// Stops expecting what a node now has, and the kinds of protection that no node has any longer.
+fn prune_expected(draft: &mut Draft<'_>) {
+    let image = draft.image();
+    let lists = image.brokers().map(|it| image.reported_protections(it.0));
+    let held: BTreeSet<&str> = lists.flat_map(|it| it.split(',')).map(kind_of).collect();
+    let remaining = image.brokers().filter_map(|(node, _)| {
+        let expected = image.expected_protections(node)?.split(',');
+        let kept = expected.filter(|it| held.contains(kind_of(it)));
+        Some((node, Vec::from_iter(kept).join(",")))
+    });
+    for (node, list) in Vec::from_iter(remaining) {
+        set_expected(draft, node, std::iter::once(list.as_str()));
+    }
+}
+
+/// Returns a protection without the name of its listener, which its holders may change.
+fn kind_of(protection: &str) -> &str {
+    protection.split(" on ").next().unwrap_or_default()
 }
 
 /// Expects those protections of a node that are in one of the lists, but not in its own.
@@ -127,6 +143,7 @@ pub(crate) fn update(context: &Context<'_>, draft: &mut Draft<'_>) {
     let has_left = has_line(context.image) && !has_line(draft.image());
     let forgotten = has_left.then_some(MIN_INSYNC_REPLICAS);
     resolve(context, draft, forgotten, Changes::new());
+    prune_expected(draft);
 }
 
 /// Stores a node's report, and then the values that apply together with `changes`.
@@ -165,6 +182,7 @@ fn store(
     let own = differences(before.broker_configs(node), own);
     push_configs(draft, ConfigScope::Broker(node), own);
     resolve(context, draft, None, changes);
+    prune_expected(draft);
 }
 
 /// Stores the values that apply, without regard to the present one of the key `forgotten`.
@@ -228,13 +246,14 @@ fn is_settled(image: &Image) -> bool {
 }
 
 /// Leaders of every release read `min.insync.replicas` under its own name. That config follows the
-/// files, unless an operator has given it another value.
+/// files, unless an operator has set it.
 fn min_isr_change(image: &Image, next: &str) -> Option<(String, Option<String>)> {
     let enforced = image.all_brokers_configs.get(MIN_INSYNC_REPLICAS);
     let enforced = enforced.map_or(UNSET, String::as_str);
     let present = image.stored_default(MIN_INSYNC_REPLICAS).unwrap_or(UNSET);
     let value = (next != UNSET).then(|| next.to_owned());
-    ((enforced == present || enforced == UNSET) && enforced != next)
+    let is_copy = enforced == present && image.stored_default(OPERATORS_MIN_ISR) != Some(enforced);
+    ((is_copy || enforced == UNSET) && enforced != next)
         .then(|| (MIN_INSYNC_REPLICAS.to_owned(), value))
 }
 

@@ -27,6 +27,10 @@ pub(crate) const GROWN_AT: &str = "grown.at";
 /// The next incarnation at the time at which the cluster first stored its defaults.
 pub(crate) const UPGRADED_AT: &str = "upgraded.at";
 
+/// The value to which an operator has set the cluster's `min.insync.replicas`. It tells that from an
+/// equal copy of the files' value.
+pub(crate) const OPERATORS_MIN_ISR: &str = "operators.min.isr";
+
 /// The topic config that marks a topic whose default replication factor was lowered to the number of
 /// brokers. A standalone node omits it, and relies on [`GROWN_AT`].
 pub(crate) const LACKED_BROKERS: &str = "stored.lacked.brokers";
@@ -34,7 +38,8 @@ pub(crate) const LACKED_BROKERS: &str = "stored.lacked.brokers";
 /// The ID of the run that has reported a clustered node's defaults, among that node's configs.
 pub(crate) const REPORTED_BY: &str = "reported.by";
 
-/// A node's protections, among its configs. The controller only stores them.
+/// A node's protections, among its configs and separated by commas. That of a single listener ends
+/// with " on " and the listener's name.
 pub const PROTECTIONS: &str = "protections";
 
 /// The protections that other nodes had when this one joined them, and that it has lacked since.

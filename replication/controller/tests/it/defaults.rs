@@ -141,6 +141,14 @@ fn min_insync_replicas_leaves_with_its_broker_and_is_listed_if_it_outlives_its_l
     }
     let orphaned: Vec<_> = harness.image().orphaned_defaults().collect();
     assert_eq!(orphaned, [(MIN_ISR, "3")]);
+
+    let mut harness = cluster(MIN_ISR, [UNSET; 3]);
+    start(&mut harness, 4, MIN_ISR, "3");
+    let equal = ConfigOperation::Set("3".to_owned());
+    (harness.edit(ConfigResource::AllBrokers, MIN_ISR, equal)).unwrap();
+    harness.fence(&[4]);
+    (harness.commit(&Request::UnregisterBroker(NodeId(4)))).unwrap();
+    assert_eq!(min_isr(&harness, "t"), 3);
 }
 
 #[test]
@@ -165,7 +173,15 @@ fn nodes_that_start_together_are_expected_to_have_each_others_protections() {
     for node in [1, 2, 4] {
         register(&mut harness, node, 4, "b");
     }
-    assert_eq!(register(&mut harness, 3, 4, "b"), ["", "", ""]);
+    assert_eq!(harness.image().expected_protections(NodeId(3)), None);
+
+    let mut harness = empty();
+    register(&mut harness, 1, 1, "");
+    assert_eq!(register(&mut harness, 2, 1, "a on X"), ["a on X", "", ""]);
+    assert_eq!(register(&mut harness, 2, 2, "a on Y"), ["a on X", "", ""]);
+    harness.fence(&[2]);
+    (harness.commit(&Request::UnregisterBroker(NodeId(2)))).unwrap();
+    assert_eq!(harness.image().expected_protections(NodeId(1)), None);
 }
 
 #[test]
