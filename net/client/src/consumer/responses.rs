@@ -54,13 +54,7 @@ impl Consumer {
                 if let FetchState::Fetch { from: to } = assigned.state
                     && let Some(from) = assigned.out_of_range.take().filter(|&it| it != to)
                 {
-                    let reset = Reset {
-                        topic: key.0.clone(),
-                        partition: key.1,
-                        from,
-                        to,
-                    };
-                    self.resets.insert(key, reset);
+                    self.note_reset(key, from, to);
                 }
             }
         }
@@ -108,6 +102,16 @@ impl Consumer {
         for key in self.complete(id) {
             self.pause(&key, now);
         }
+    }
+
+    pub(super) fn note_reset(&mut self, key: SharedPartitionKey, from: i64, to: i64) {
+        let reset = Reset {
+            topic: key.0.clone(),
+            partition: key.1,
+            from,
+            to,
+        };
+        self.resets.insert(key, reset);
     }
 
     /// Removes a request from those in flight and returns its partitions, except for any that have

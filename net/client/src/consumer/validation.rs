@@ -6,7 +6,7 @@
 use types::{ErrorCode, LeaderEpoch, Monotonic};
 use wire::messages::offset_for_leader_epoch as message;
 
-use super::machine::{Consumer, FetchState, Partition, Reset};
+use super::machine::{Consumer, FetchState, Partition};
 use crate::error::BrokerError;
 use crate::request::RequestId;
 
@@ -63,13 +63,7 @@ impl Consumer {
             partition.state = FetchState::Fetch { from: to };
             if is_lost {
                 partition.is_rewound = true;
-                let reset = Reset {
-                    topic: key.0.clone(),
-                    partition: key.1,
-                    from,
-                    to,
-                };
-                self.resets.insert(key, reset);
+                self.note_reset(key, from, to);
             }
         }
     }
