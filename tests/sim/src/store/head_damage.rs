@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crc32c::crc32c;
 use runtime::{AlignedBuffer, File, OpenMode};
 use types::ByteCount;
 
@@ -16,17 +17,19 @@ use crate::rng::Rng;
 pub(super) const HEAD_SIZE: usize = 4 * 4096;
 
 /// A corrupted head and its original bytes.
+#[derive(Clone)]
 struct Corrupted {
     path: PathBuf,
     before: Vec<u8>,
 }
 
-/// Remembers the corrupted head, so that it can be restored even after a crash.
+/// Remembers the changed heads, so that they can be restored even after a crash.
 #[derive(Default)]
-pub(super) struct HeadDamage(RefCell<Option<Corrupted>>);
+pub(super) struct HeadDamage(RefCell<Vec<Corrupted>>);
 
 impl HeadDamage {
-    /// Corrupts one block or all blocks of the newest head in a random shard's journal.
+    /// Corrupts one block or all blocks of the newest head in a random shard's journal. The file
+    /// before it may lack its seal, as after a full disk.
     pub(super) async fn corrupt(&self, directory: &Path, rng: &mut Rng) -> io::Result<()> {
         if !runtime::exists(directory).await? {
             return Ok(());
@@ -36,8 +39,9 @@ impl HeadDamage {
         if shards.is_empty() {
             return Ok(());
         }
-        let shard = directory.join(&shards[rng.index(shards.len())].name);
-        let Some((path, before)) = newest_head(&shard).await? else {
+        let name = &shards[rng.index(shards.len())].name;
+        let mut heads = sorted_heads(&directory.join(name)).await?;
+        let Some((path, before)) = heads.pop() else {
             return Ok(());
         };
         let mut after = before.clone();
@@ -45,40 +49,66 @@ impl HeadDamage {
         let start = if whole { 0 } else { rng.index(4) * 4096 };
         let end = if whole { HEAD_SIZE } else { start + 4096 };
         after[start..end].iter_mut().for_each(|byte| *byte ^= 0x5A);
-        *self.0.borrow_mut() = Some(Corrupted {
-            path: path.clone(),
-            before,
-        });
-        write(&path, &after).await
+        self.change(Corrupted { path, before }, &after).await?;
+        if let Some((path, before)) = heads.pop().filter(|_| whole && rng.percent(50)) {
+            let shard = name["shard-".len()..].parse().expect("a shard's folder");
+            let after = unsealed(&before, shard);
+            self.change(Corrupted { path, before }, &after).await?;
+        }
+        Ok(())
+    }
+
+    async fn change(&self, head: Corrupted, bytes: &[u8]) -> io::Result<()> {
+        let path = head.path.clone();
+        self.0.borrow_mut().push(head);
+        write(&path, bytes).await
     }
 
     pub(super) fn is_present(&self) -> bool {
-        self.0.borrow().is_some()
+        !self.0.borrow().is_empty()
     }
 
-    /// Restores the corrupted head, if there is one.
+    /// Restores the changed heads.
     pub(super) async fn restore(&self) -> io::Result<()> {
-        let Some((path, before)) = self.corrupted() else {
-            return Ok(());
-        };
-        // A power failure removes a file whose name a killed process had not synced.
-        if runtime::exists(&path).await? {
-            write(&path, &before).await?;
+        let changed = self.0.borrow().clone();
+        for Corrupted { path, before } in changed.into_iter().rev() {
+            // A power failure removes a file whose name a killed process had not synced.
+            if runtime::exists(&path).await? {
+                write(&path, &before).await?;
+            }
         }
         self.0.take();
         Ok(())
     }
+}
 
-    fn corrupted(&self) -> Option<(PathBuf, Vec<u8>)> {
-        let corrupted = self.0.borrow();
-        let corrupted = corrupted.as_ref();
-        corrupted.map(|it| (it.path.clone(), it.before.clone()))
+/// Returns a head whose headers lack the synced counter of their own shard (docs/formats/journal.md).
+fn unsealed(head: &[u8], shard: usize) -> Vec<u8> {
+    let mut after = head.to_vec();
+    for (old, new) in head.chunks(4096).zip(after.chunks_mut(4096)).take(2) {
+        let count = ByteCount(number(&old[80..84])).as_usize();
+        if shard >= count || 96 + 8 * count > old.len() {
+            continue;
+        }
+        new[96 + 8 * shard..][..8].fill(0);
+        // A CRC is linear, so it can be corrected without its seed, and a wrong one stays wrong.
+        for (covered, at) in [(96..96 + 8 * count, 84), (0..92, 92)] {
+            let change = crc32c(&old[covered.clone()]) ^ crc32c(&new[covered]);
+            let bytes = new[at..].iter_mut().zip(change.to_le_bytes());
+            bytes.for_each(|(byte, change)| *byte ^= change);
+        }
     }
+    after
 }
 
 /// Returns the path and the head of a shard's newest journal file.
 pub(super) async fn newest_head(shard: &Path) -> io::Result<Option<(PathBuf, Vec<u8>)>> {
-    let mut newest = None;
+    Ok(sorted_heads(shard).await?.pop())
+}
+
+/// Returns the paths and the heads of a shard's journal files, the oldest first.
+async fn sorted_heads(shard: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
+    let mut heads = Vec::new();
     for entry in runtime::list_dir(shard).await? {
         if !entry.name.starts_with("journal-") {
             continue;
@@ -86,14 +116,13 @@ pub(super) async fn newest_head(shard: &Path) -> io::Result<Option<(PathBuf, Vec
         let path = shard.join(&entry.name);
         let file = File::open(&path, OpenMode::Existing).await?;
         let head = file.read_at(0, HEAD_SIZE).await?.to_vec();
-        if head.len() < HEAD_SIZE {
-            continue;
+        if head.len() == HEAD_SIZE {
+            heads.push((path, head));
         }
-        // Order the files by generation, then by their number within it.
-        let order = (number(&head[16..20]), number(&head[24..32]));
-        newest = newest.max(Some((order, path, head)));
     }
-    Ok(newest.map(|(_, path, head)| (path, head)))
+    // Order the files by generation, then by their number within it.
+    heads.sort_by_key(|(path, it)| (number(&it[16..20]), number(&it[24..32]), path.clone()));
+    Ok(heads)
 }
 
 pub(super) fn number(bytes: &[u8]) -> u64 {
