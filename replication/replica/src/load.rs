@@ -181,7 +181,12 @@ impl Load {
     }
 
     /// Decides which nodes are busy. Call this after [`Self::add`], with the loads of all peers.
-    pub fn compare(loads: &mut [&mut Self], now: Monotonic) {
+    ///
+    /// `limit` is the stated bandwidth of this node's disk. No follower needs to be faster than that,
+    /// however fast the journals of the others take a burst.
+    pub fn compare(loads: &mut [&mut Self], limit: Option<ByteCount>, now: Monotonic) {
+        let limit = limit.filter(|it| it.0 > 0 && !mutants::is_on(Mutant::StatedLimitIgnored));
+        let limit = limit.map_or(u64::MAX, |it| it.0);
         let measured = loads.iter().enumerate();
         let measured =
             measured.filter_map(|(index, it)| Some((it.capacity(now)?, it.total.confirmed, index)));
@@ -196,7 +201,7 @@ impl Load {
                 .iter()
                 .filter(|it| it.2 != index && is_comparable(it.1));
             let middle = others.clone().count() / 2;
-            load.judge(others.nth(middle).map_or(0, |it| it.0), now);
+            load.judge(others.nth(middle).map_or(0, |it| it.0), limit, now);
         }
     }
 
@@ -211,7 +216,7 @@ impl Load {
         (confirmed >= LARGE_FRAME.0).then(|| rate(confirmed, self.total.owing.time(now)))
     }
 
-    fn judge(&mut self, others: u64, now: Monotonic) {
+    fn judge(&mut self, others: u64, limit: u64, now: Monotonic) {
         let span = self.ticks.front().map_or_default(|it| now.since(it.0));
         // A frame is confirmed only as a whole, so the largest one may be under way.
         let size = self.total.confirmed + self.total.largest_frame;
@@ -222,22 +227,24 @@ impl Load {
         }
         // The verdict matters only for a node that owes records, so its silence counts as work.
         let time = self.total.owing.time(now) + now.since(self.confirmed_at).min(span);
-        let rate_min = others / u64::from(SLOW_FACTOR);
+        let rate_min = others.min(limit) / u64::from(SLOW_FACTOR);
         let keeps_pace = is_loaded
             && (rate(size, time) >= rate_min || mutants::is_on(Mutant::LoadExcusesSlowNode));
         if keeps_pace {
             self.kept_pace_at = Some(now);
         }
-        if keeps_pace || self.keeps_writing(rate_min, now) {
+        if keeps_pace || self.keeps_writing(rate_min, limit, now) {
             self.busy_at = Some(now);
         }
     }
 
     /// Returns whether the node's disk shows the work that its confirmations do not.
-    fn keeps_writing(&self, mut rate_min: u64, now: Monotonic) -> bool {
+    fn keeps_writing(&self, mut rate_min: u64, limit: u64, now: Monotonic) -> bool {
         let is_recent = |at: Monotonic| now.since(at) < CHECKPOINT_TIME_MAX;
         if self.kept_pace_at.is_some_and(is_recent) && now.since(self.confirmed_at) >= SILENCE_MIN {
             rate_min = rate_min.min(BUSY_RATE.0.max(rate_min / u64::from(SLOW_FACTOR)));
+            // Under a limit, a checkpoint also pays for the burst that has filled the journal.
+            rate_min = rate_min.min(limit / u64::from(SLOW_FACTOR * SLOW_FACTOR));
         }
         self.loaded_at.is_some_and(is_recent)
             && self.write_rate(now) >= rate_min.max(CHECKPOINT_RATE_MIN.0)

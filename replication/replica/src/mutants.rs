@@ -75,6 +75,8 @@ types::mutants! {
         LoadExcusesSlowNode,
         /// A follower is compared with the bursts of a node that has just had a backlog too.
         BurstsCountAsCapacity,
+        /// A follower is compared with bursts that exceed the stated bandwidth of the disks.
+        StatedLimitIgnored,
         /// A follower is compared with a node that has far less work.
         TrickleCountsAsCapacity,
         /// A leader with hardly any load takes late followers for a slow link.

@@ -51,7 +51,7 @@ impl BrokerHealth {
         dialer: Rc<Dialer>,
     ) -> Self {
         Self {
-            probes: Probes::new(dialer, Arc::clone(&health), config.replica_latency_max),
+            probes: Probes::new(dialer, Arc::clone(&health), &config),
             config,
             health,
             controller,

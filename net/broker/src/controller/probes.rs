@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::NodeConfig;
 use replica::{
     LINK_TEST_SIZE, LinkCondition, LinkMonitor, LinkSample, Load, PEER_TICK, PeerLatency,
     PeerMonitor, UNREACHABLE_AFTER, Work, join_limit,
@@ -40,17 +41,19 @@ pub(super) struct Probes {
     calls: Rc<RpcClient>,
     health: Arc<NodeHealth>,
     latency_max: Duration,
+    disk_limit: Option<ByteCount>,
     peers: RefCell<BTreeMap<NodeId, Peer>>,
     link: Rc<RefCell<LinkMonitor>>,
     link_test: RefCell<Option<Task<()>>>,
 }
 
 impl Probes {
-    pub(super) fn new(dialer: Rc<Dialer>, health: Arc<NodeHealth>, latency_max: Duration) -> Self {
+    pub(super) fn new(dialer: Rc<Dialer>, health: Arc<NodeHealth>, config: &NodeConfig) -> Self {
         Self {
             calls: Rc::new(RpcClient::new(dialer)),
             health,
-            latency_max,
+            latency_max: config.replica_latency_max,
+            disk_limit: config.disk_bytes_per_second,
             peers: RefCell::default(),
             link: Rc::default(),
             link_test: RefCell::default(),
@@ -92,7 +95,7 @@ impl Probes {
         let mut monitors: Vec<_> = peers.values().map(|it| it.monitor.borrow_mut()).collect();
         let mut loads: Vec<&mut Load> = monitors.iter_mut().map(|it| &mut it.load).collect();
         let now = runtime::now();
-        Load::compare(&mut loads, now);
+        Load::compare(&mut loads, self.disk_limit, now);
         let busy = peers.keys().zip(loads).filter(|it| it.1.is_busy(now));
         self.health.set_busy_peers(busy.map(|it| *it.0).collect());
     }

@@ -60,6 +60,8 @@ struct Loop {
     /// The limit on the batches in flight, and the least time between two.
     depth: i64,
     interval_ms: u64,
+    /// The stated bandwidth of the leader's disk.
+    limit: Option<ByteCount>,
 }
 
 impl Loop {
@@ -88,6 +90,7 @@ impl Loop {
             batch_size,
             depth: 0,
             interval_ms,
+            limit: None,
         };
         this.run(2_000, [speed(1_000); 2]);
         Self { depth, ..this }
@@ -157,7 +160,7 @@ impl Loop {
             replica.latency = peer.monitor.latency();
         }
         let mut loads = self.peers.each_mut().map(|it| &mut it.monitor.load);
-        Load::compare(&mut loads, at(now));
+        Load::compare(&mut loads, self.limit, at(now));
         (self.leader).update_metadata(&self.committed.partition(), at(now));
     }
 
@@ -233,6 +236,20 @@ fn a_first_checkpoint_is_not_compared_with_the_bursts_of_the_others() {
 }
 
 #[test]
+pub(crate) fn a_stated_bandwidth_bounds_what_is_expected() {
+    for (checkpoint, stays) in [(600, true), (200, false)] {
+        let mut it = Loop::new(200_000, 12, 1);
+        it.limit = Some(ByteCount(4_000_000));
+        assert_eq!(it.run(1_000, [speed(200_000); 2]), None);
+        let stalled = Speed {
+            checkpoint: Some(checkpoint),
+            ..speed(200_000)
+        };
+        assert_eq!(it.run(9_000, [speed(200_000), stalled]).is_none(), stays);
+    }
+}
+
+#[test]
 pub(crate) fn a_trickle_to_other_nodes_hides_no_slow_follower() {
     let mut loads: [Load; 4] = Default::default();
     for ms in (1_000..20_000).step_by(1_000) {
@@ -244,7 +261,7 @@ pub(crate) fn a_trickle_to_other_nodes_hides_no_slow_follower() {
             progress.confirm(ByteCount(size), at(ms - took), at(ms));
             load.add(progress, at(ms));
         }
-        Load::compare(&mut loads.each_mut(), at(ms));
+        Load::compare(&mut loads.each_mut(), None, at(ms));
         assert!(!loads[0].is_busy(at(ms)), "at {ms} ms");
     }
 }
@@ -415,7 +432,7 @@ pub(crate) fn probes_that_wait_behind_a_backlog_show_no_distance() {
                 .confirm(ByteCount::mib(1), at(ms - 250), at(ms));
         }
         probe = monitor.tick(work, at(ms)).map(|_| ms).or(probe);
-        Load::compare(&mut [&mut monitor.load], at(ms));
+        Load::compare(&mut [&mut monitor.load], None, at(ms));
         assert!(ms > 10_000 || monitor.link() <= MS, "at {ms} ms");
     }
     assert_eq!(monitor.link(), 500 * MS);

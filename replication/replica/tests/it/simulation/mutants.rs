@@ -86,6 +86,7 @@ fn detector(mutant: Mutant) -> Detector {
             Test(load::a_checkpoint_removes_no_follower_but_a_disk_that_writes_nothing_does)
         }
         Mutant::BurstsCountAsCapacity => Test(load::nodes_that_take_turns_at_a_backlog_stay),
+        Mutant::StatedLimitIgnored => Test(load::a_stated_bandwidth_bounds_what_is_expected),
         Mutant::TrickleCountsAsCapacity => {
             Test(load::a_trickle_to_other_nodes_hides_no_slow_follower)
         }
