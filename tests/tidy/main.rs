@@ -408,3 +408,15 @@ fn handlers_reach_topics_only_through_a_check() {
         &violations,
     );
 }
+
+#[test]
+fn the_release_profile_optimizes_every_crate() {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("it is readable");
+    let sections = manifest.split("\n[");
+    let release: Vec<&str> = sections
+        .filter(|it| it.starts_with("profile.release"))
+        .collect();
+    assert_eq!(release.len(), 1, "the profile has an exception");
+    let is_optimized = |line| matches!(line, "opt-level = 2" | "opt-level = 3");
+    assert!(release[0].lines().any(is_optimized));
+}
