@@ -10,7 +10,6 @@
 //! | `Task<T>` | `Future<Output = T> + Unpin` with `fn detach(self)`. Dropping it cancels the task. |
 //! | `yield_now`, `yield_if_due`, `yield_briefly_if_due`, `yield_after_slice` | `async fn()` |
 //! | `sleep_until` | `async fn(Monotonic)`. Returns immediately if the deadline has passed. |
-//! | `allow_naps_until` | `fn(Monotonic)` |
 //! | `offload`, `in_background` | `async fn<T: Send + 'static>(impl FnOnce() -> T + Send + 'static) -> T` |
 //! | `BackgroundThreads`, `Wakeup` | Like the public types. |
 //! | `now`, `coarse_now` | `fn() -> Monotonic` |

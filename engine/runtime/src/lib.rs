@@ -144,8 +144,8 @@ pub use shared_lock::lock_shared;
 pub use stopwatch::{Stopwatch, Waits};
 pub use supervisor::{Supervisor, supervise};
 pub use task::{
-    Task, allow_naps_until, drop_on_helper, in_background, offload, sleep, sleep_until, spawn,
-    yield_after_slice, yield_briefly_if_due, yield_if_due, yield_now,
+    Task, drop_on_helper, in_background, offload, sleep, sleep_until, spawn, yield_after_slice,
+    yield_briefly_if_due, yield_if_due, yield_now,
 };
 pub use tcp::{Accepted, ChunkWriter, Connection, Listener, Traffic, bind_retrying, connect};
 pub use topology::Cpu;

@@ -90,12 +90,6 @@ pub async fn sleep_until(deadline: Monotonic) {
     dispatch!(sleep_until(deadline).await);
 }
 
-/// Lets the shard sleep through its events until that time, for up to a millisecond at once, and
-/// then handle them together. It does so only while it is idle and has no bulk transfers.
-pub fn allow_naps_until(until: Monotonic) {
-    dispatch!(allow_naps_until(until));
-}
-
 /// Runs blocking work on one of the shard's helper threads and returns its result.
 ///
 /// The work does not run on a shard, so it must not use this crate. The simulator runs it on its

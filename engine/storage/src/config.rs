@@ -176,8 +176,6 @@ pub struct StoreOptions {
     pub syncs_per_second_max: Option<u32>,
     /// The same for all reads, writes and syncs.
     pub operations_per_second_max: Option<u32>,
-    /// Whether shards nap during lingers while the machine is being paused.
-    pub allows_naps: bool,
 }
 
 impl StoreOptions {
@@ -191,7 +189,6 @@ impl StoreOptions {
             operations: self.operations_per_second_max.map(u64::from),
             bytes: self.bytes_per_second_max,
             write_path_window: self.write_path_window,
-            allows_naps: self.allows_naps,
         }
     }
 
@@ -232,7 +229,6 @@ impl Default for StoreOptions {
             write_path_window: Some(WINDOW),
             syncs_per_second_max: None,
             operations_per_second_max: None,
-            allows_naps: true,
         }
     }
 }

@@ -38,8 +38,6 @@ pub struct StoreMetrics {
     pub syncs_per_second_max: Option<u64>,
     pub operations_per_second_max: Option<u64>,
     pub bytes_per_second_max: Option<u64>,
-    /// Whether shards nap while the directory's rounds linger.
-    pub is_napping: bool,
     /// The total time for which rounds have lingered.
     pub linger_time: Duration,
     /// The total time for which reads and writes have waited for the disk's budget.

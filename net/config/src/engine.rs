@@ -62,7 +62,6 @@ impl NodeConfig {
                 .filter(|_| self.has_direct_write_trials),
             syncs_per_second_max: self.disk_syncs_per_second,
             operations_per_second_max: self.disk_operations_per_second,
-            allows_naps: self.allows_naps,
             ..default
         }
     }
@@ -123,16 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn the_limits_of_a_disk_and_naps_can_be_set() {
+    fn the_limits_of_a_disk_can_be_set() {
         let settings = [
             "disk.max.operations.per.second=2700",
             "disk.max.bytes.per.second=112MiB",
-            "shards.naps.enable=false",
         ];
         let options = NodeConfig::parse("", &settings).unwrap().store_options();
         assert_eq!(options.operations_per_second_max, Some(2_700));
         assert_eq!(options.bytes_per_second_max, Some(112 << 20));
-        assert!(!options.allows_naps);
     }
 
     #[test]

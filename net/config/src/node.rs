@@ -333,9 +333,6 @@ node_keys! {
     /// and one on operations or syncs, the broker never probes the disk.
     disk_bytes_per_second: Option<ByteCount> = "disk.max.bytes.per.second",
         Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, None;
-    /// Whether shards wake less often while the host keeps pausing the virtual machine. That can
-    /// end the pauses, and can delay a request by 1 ms.
-    allows_naps: bool = "shards.naps.enable", Kind::Boolean, None, Some("true");
     /// The maximum rate of journal syncs in each data directory. A sync of 128 KiB or more does not
     /// wait for it. If not set, it is a third of `disk.max.operations.per.second`, or else the broker
     /// finds the rate that the disk sustains without stalls. With 0, the broker looks for no limit

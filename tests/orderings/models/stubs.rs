@@ -29,7 +29,6 @@ pub mod scheduling {
     pub struct Linger {
         pub until: super::Monotonic,
         pub count: u64,
-        pub naps: bool,
     }
 }
 

@@ -68,9 +68,6 @@ pub(crate) async fn sleep_until(deadline: Monotonic) {
     .await;
 }
 
-/// A nap only delays events by a millisecond, as the simulated network does anyway.
-pub(crate) fn allow_naps_until(_: Monotonic) {}
-
 struct Sleep {
     world: Rc<World>,
     deadline: Duration,

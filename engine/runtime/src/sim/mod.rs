@@ -46,8 +46,8 @@ pub use throttle::{PausingHost, Throttle};
 
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer, take_buffer};
 pub(crate) use clock::{
-    allow_naps_until, busy_time, coarse_now, cpu_wait_time, modified_at, now, sleep_until,
-    wall_clock, with_wall_clock,
+    busy_time, coarse_now, cpu_wait_time, modified_at, now, sleep_until, wall_clock,
+    with_wall_clock,
 };
 pub(crate) use context::count;
 pub(crate) use disk::directory::{

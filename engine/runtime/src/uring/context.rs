@@ -20,7 +20,6 @@ use super::disk::Disk;
 use super::executor::{QUEUES, TaskQueue};
 use super::file_threads::{FileThreads, Pool};
 use super::io_polls::IoPolls;
-use super::nap::Naps;
 use super::poller::{Poller, Registration};
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
@@ -47,7 +46,6 @@ pub(super) struct ShardContext {
     /// Memory for write buffers.
     pub(super) arena: Rc<Arena>,
     pub(super) timers: Rc<Timers>,
-    pub(super) naps: Rc<Naps>,
     /// `None` without io_uring.
     pub(super) reactor: Option<Rc<Reactor>>,
     /// The threads for computations, which only start without io_uring.
@@ -151,10 +149,6 @@ pub(super) fn has_ended() -> bool {
 /// Returns the time at which the shard's current turn began.
 pub(crate) fn coarse_now() -> Monotonic {
     with(|context| context.turn.began())
-}
-
-pub(crate) fn allow_naps_until(until: Monotonic) {
-    with(|context| context.naps.allow_until(until));
 }
 
 pub(crate) fn busy_time() -> Duration {

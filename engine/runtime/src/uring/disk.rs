@@ -237,10 +237,6 @@ impl Disk {
         matches!(&self.driver, Driver::Ring(ring) if ring.is_behind())
     }
 
-    pub(super) fn is_idle(&self) -> bool {
-        self.operations.borrow().in_flight == 0
-    }
-
     /// Reaps completions, wakes their tasks, and returns the number of completions.
     pub(super) fn collect(&self) -> usize {
         let mut operations = self.operations.borrow_mut();

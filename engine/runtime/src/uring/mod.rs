@@ -64,7 +64,6 @@ mod filling;
 mod io_polls;
 mod load;
 mod mesh;
-mod nap;
 mod poller;
 mod pool;
 mod preflight;
@@ -102,8 +101,8 @@ pub(crate) use cgroup::{memory_limit, throttled_time};
 pub use clock::start_clocks;
 pub(crate) use clock::{boot_id, cpu_wait_time, fill_random, modified_at, now, wall_clock};
 pub(crate) use context::{
-    allow_naps_until, busy_time, coarse_now, finish_file_operations, io_backend, next_signal,
-    shortages, stalls, take_buffer, turns, with_wall_clock,
+    busy_time, coarse_now, finish_file_operations, io_backend, next_signal, shortages, stalls,
+    take_buffer, turns, with_wall_clock,
 };
 pub use cpu_meter::CpuMeter;
 pub(crate) use cpus::{affinity, allowed_cpus};

@@ -37,7 +37,6 @@ pub(super) struct Poller {
     /// Set once `epoll_pwait2` has been rejected, which happens before Linux 5.11 and under seccomp
     /// filters that do not know it.
     lacks_pwait2: Cell<bool>,
-    is_behind: Cell<bool>,
 }
 
 /// The readiness of one socket.
@@ -71,7 +70,6 @@ impl Poller {
             events: RefCell::new(vec![Event::default(); EVENTS_MAX]),
             sources: RefCell::default(),
             lacks_pwait2: Cell::new(false),
-            is_behind: Cell::new(false),
         })
     }
 
@@ -117,13 +115,7 @@ impl Poller {
         sys::epoll_collect(epoll, &mut events)
     }
 
-    /// Returns whether the last poll may have left events in the kernel.
-    pub(super) fn is_behind(&self) -> bool {
-        self.is_behind.get()
-    }
-
     fn notify(&self, count: usize) {
-        self.is_behind.set(count == EVENTS_MAX);
         let events = self.events.borrow();
         let sources = self.sources.borrow();
         for event in events.iter().take(count) {

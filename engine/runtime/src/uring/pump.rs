@@ -36,7 +36,6 @@ use super::file_threads::FileThreads;
 use super::io_polls::IoPolls;
 use super::load::{Gauge, Load};
 use super::mesh::Mailbox;
-use super::nap::Naps;
 use super::poller::{EpollWait, Poller};
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
@@ -75,7 +74,6 @@ pub(super) fn start(
         disk: Rc::clone(&context.disk),
         files: Rc::clone(&context.files),
         timers: Rc::clone(&context.timers),
-        naps: Rc::clone(&context.naps),
         reactor: context.reactor.clone(),
         mesh,
         gauge: Gauge::new(load),
@@ -95,7 +93,6 @@ struct Pump {
     disk: Rc<Disk>,
     files: Rc<FileThreads>,
     timers: Rc<Timers>,
-    naps: Rc<Naps>,
     reactor: Option<Rc<Reactor>>,
     mesh: Rc<dyn Mailbox>,
     gauge: Gauge,
@@ -176,7 +173,7 @@ impl Pump {
 
     /// Sleeps until an event arrives, a timer is due, or the pump is woken.
     async fn sleep(&self, epoll_wait: &mut EpollWait) -> Sockets {
-        let Some(asleep) = self.mesh.doorbell().fall_asleep() else {
+        let Some(_asleep) = self.mesh.doorbell().fall_asleep() else {
             return Sockets::Due;
         };
         let now = clock::now();
@@ -184,17 +181,6 @@ impl Pump {
         let retry = self.disk.is_behind().then_some(RESUBMIT_INTERVAL);
         let wait = timer.into_iter().chain(retry).min();
         if !self.reactor.as_ref().is_some_and(|it| it.is_needed()) {
-            if let Some(length) = self.naps.length(now, timer)
-                && self.disk.is_idle()
-                && !self.poller.is_behind()
-                && self.poll_time.is_zero()
-            {
-                // Other shards need not ring the doorbell, because the nap ends by itself.
-                drop(asleep);
-                std::thread::sleep(length);
-                self.turn.restart();
-                return Sockets::Due;
-            }
             let events = self.poll_then_sleep(wait.unwrap_or(SLEEP_MAX));
             self.turn.restart();
             return events.map_or(Sockets::Due, Sockets::Polled);

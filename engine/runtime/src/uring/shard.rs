@@ -35,7 +35,6 @@ use super::executor::{Executor, OFFLOAD_THREADS, TaskQueue};
 use super::file_threads::{FileThreads, Pool};
 use super::io_polls::IoPolls;
 use super::mesh::{self, Doorbell, Port};
-use super::nap::Naps;
 use super::poller::Poller;
 use super::priority::Priority;
 use super::pump_waker::PumpWaker;
@@ -328,7 +327,6 @@ fn assemble(
         turn: Rc::new(Turn::new(Arc::clone(&heartbeat), backend)),
         heartbeat,
         io_polls: Rc::new(IoPolls::new(Rc::clone(&pump))),
-        naps: Rc::new(Naps::new()),
         timers: Rc::new(Timers::new(Rc::clone(&pump))),
         pump,
         signals: signals.transpose()?.map(Rc::new),

@@ -13,7 +13,6 @@ use bytes::BytesMut;
 use socket2::{SockAddr, Socket};
 use types::ByteCount;
 
-use super::nap::BULK_SIZE_MIN;
 use super::poller::Registration;
 use super::{context, sys};
 use crate::contract::Transferred;
@@ -91,7 +90,6 @@ impl Stream {
                 Err(error) => return Err(error),
                 Ok(count) => {
                     self.written.update(|written| written + count);
-                    record_transfer(count);
                     return Ok(Some(count));
                 }
             }
@@ -129,7 +127,6 @@ impl Stream {
                 Err(error) => return Poll::Ready(Err(error)),
                 Ok(received) => {
                     self.read.update(|read| read + received);
-                    record_transfer(received);
                     if received < capacity && received > 0 {
                         self.registration.read_short();
                     }
@@ -173,12 +170,6 @@ impl Stream {
     pub(super) fn finish(&self) -> io::Result<()> {
         self.finished.set(true);
         self.socket().shutdown(Shutdown::Write)
-    }
-}
-
-fn record_transfer(size: usize) {
-    if size >= BULK_SIZE_MIN {
-        context::with(|context| context.naps.record_bulk_transfer(context.turn.began()));
     }
 }
 

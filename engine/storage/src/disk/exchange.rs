@@ -336,7 +336,6 @@ impl Exchange {
             // The other shards need its count.
             wait.count = appends + 1;
         }
-        wait.naps &= self.writes.is_empty();
         Step::Wait(wait)
     }
 
@@ -344,16 +343,9 @@ impl Exchange {
     fn follow(&mut self, next: NextWriter, now: Monotonic) -> Linger {
         let mut due = next.wait.until;
         let is_enough = self.is_urgent || self.queued_appends + next.appends >= next.wait.count;
-        if now < due && !next.waits_for_write {
-            if is_enough {
-                self.wake_next(now);
-                due = now;
-            } else if next.wait.naps && self.writes.is_empty() {
-                return Linger {
-                    count: 1,
-                    ..next.wait
-                };
-            }
+        if now < due && !next.waits_for_write && is_enough {
+            self.wake_next(now);
+            due = now;
         }
         wait_until(due.after(self.timeout()), 1)
     }
@@ -525,11 +517,7 @@ impl Member {
 }
 
 fn wait_until(until: Monotonic, count: u64) -> Linger {
-    Linger {
-        until,
-        count,
-        naps: false,
-    }
+    Linger { until, count }
 }
 
 #[cfg(test)]

@@ -51,7 +51,6 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         cpu_wait: (Duration::ZERO, 0),
         has_repeated: false,
         is_limited: false,
-        is_napping: false,
         pacer: Pacer::default(),
         last_round: (runtime::coarse_now(), runtime::busy_time()),
     };
@@ -102,10 +101,6 @@ fn held_size_max(shared: &Shared, journal: &Journal) -> u64 {
     room.min(shared.options.journal_file_size.0) / 4
 }
 
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "independent facts about the last write"
-)]
 struct Rounds {
     shared: Rc<Shared>,
     journal: Rc<Journal>,
@@ -122,7 +117,6 @@ struct Rounds {
     has_repeated: bool,
     /// Whether the disk had a limit on operations or syncs at the last write.
     is_limited: bool,
-    is_napping: bool,
     /// Spaces out this shard's rounds while the disk has no such limit.
     pacer: Pacer,
     /// The end of the last round, and the shard's total busy time at that point.
@@ -268,8 +262,7 @@ impl Rounds {
             return None;
         }
         let waiting = self.shared.queues.backlog.count();
-        let mut linger = self.pacer.linger(runtime::now(), waiting, false)?;
-        linger.naps &= self.is_napping;
+        let linger = self.pacer.linger(runtime::now(), waiting, false)?;
         self.linger(linger, std::future::pending()).await;
         Some(linger.until)
     }
@@ -278,7 +271,7 @@ impl Rounds {
         let backlog = &self.shared.queues.backlog;
         let began = (backlog.count() > 0).then(runtime::now);
         let news = runtime::race(woken, backlog.until_enough(linger.count));
-        self.shared.writes.linger_round(linger, news).await;
+        runtime::race(news, runtime::sleep_until(linger.until)).await;
         if let Some(began) = began {
             let waited = runtime::now().since(began);
             self.shared.count(|counters| counters.linger_time += waited);
@@ -379,7 +372,6 @@ impl Rounds {
             let mut budget = shared.layout.budget();
             budget.end_round(in_flight, Round { arrived, ..round });
             self.is_limited = budget.limits_rounds();
-            self.is_napping = budget.is_napping(ended);
         });
         let copied: u64 = turn.copies.iter().map(|it| it.load.appends).sum();
         let carried = round.carried - copied;

@@ -10,7 +10,6 @@ use super::bucket::{Bucket, Class};
 use super::estimator::{Context, Estimator, LIGHT_SIZE_MAX, SMALL_SIZE_MAX};
 use super::lazy::{LazyWork, Patience};
 use super::limits::{Resource, Settings, TRIAL_WINDOWS, WINDOW, rate, time_for};
-use super::naps::Naps;
 use super::pace::{LINGER_BYTES_MAX, Linger, Pacer, Round};
 use super::write_path::{Activity, Pass, WritePath};
 use crate::mutants::{self, Mutant};
@@ -32,7 +31,6 @@ pub(crate) struct DiskBudget {
     bytes: Bucket,
     lazy: LazyWork,
     pacer: Pacer,
-    naps: Naps,
     path: WritePath,
     /// Each journal write and each segment write in flight holds a clone.
     rounds: Arc<()>,
@@ -68,9 +66,7 @@ impl DiskBudget {
     /// start immediately.
     pub(crate) fn linger(&self, now: Monotonic, waiting: u64) -> Option<Linger> {
         let is_stated = self.estimator.is_stated(Resource::Syncs);
-        let mut linger = self.pacer.linger(now, waiting, is_stated)?;
-        linger.naps &= self.is_napping(now);
-        Some(linger)
+        self.pacer.linger(now, waiting, is_stated)
     }
 
     /// Charges a synced journal write of `size` bytes, which starts at once.
@@ -236,15 +232,6 @@ impl DiskBudget {
     pub(crate) fn peak_bytes_per_second(&self) -> u64 {
         self.limit(Resource::Bytes)
             .unwrap_or(self.peak_bytes_per_second)
-    }
-
-    /// Records that a linger has shown a pause of the machine.
-    pub(crate) fn record_pause(&mut self, now: Monotonic) {
-        self.naps.record_pause(now);
-    }
-
-    pub(crate) fn is_napping(&self, now: Monotonic) -> bool {
-        self.settings.allows_naps && self.naps.are_on(now)
     }
 
     fn sync_interval(&self) -> Duration {

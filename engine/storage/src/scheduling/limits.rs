@@ -72,7 +72,6 @@ pub(crate) struct Settings {
     pub(crate) bytes: Option<u64>,
     /// The window for choosing the write path, or `None` if the choice is fixed.
     pub(crate) write_path_window: Option<Duration>,
-    pub(crate) allows_naps: bool,
 }
 
 impl Settings {

@@ -18,7 +18,6 @@ mod estimator;
 mod forecast;
 mod lazy;
 mod limits;
-mod naps;
 mod pace;
 #[cfg(test)]
 mod pace_tests;

@@ -15,7 +15,6 @@ use std::time::Duration;
 use types::Monotonic;
 
 use super::limits::{WINDOW, earlier};
-use super::naps::{NAP_MARGIN, PAUSE_MIN};
 
 /// The interval between tokens is one round time for each unit of load above this. Small rounds do
 /// not overlap, so lingering begins at a load of one more, where the journal is idle 2% of the time.
@@ -72,8 +71,6 @@ pub(crate) struct Linger {
     pub(crate) until: Monotonic,
     /// The number of waiting appends.
     pub(crate) count: u64,
-    /// Whether the shard may sleep through the arrival of requests.
-    pub(crate) naps: bool,
 }
 
 impl Linger {
@@ -82,18 +79,7 @@ impl Linger {
         Self {
             until: now.after(GATHERING_MAX),
             count: u64::MAX,
-            naps: false,
         }
-    }
-
-    /// Returns the time until which the shard may nap.
-    pub(crate) fn nap_end(self) -> Option<Monotonic> {
-        self.naps.then(|| earlier(self.until, NAP_MARGIN))
-    }
-
-    /// Returns whether the wait has ended later than the shard's own work during it explains.
-    pub(crate) fn shows_pause(self, ended: Monotonic, worked: Duration) -> bool {
-        ended.since(self.until) >= worked + PAUSE_MIN
     }
 }
 
@@ -116,8 +102,6 @@ pub(crate) struct Pacer {
     clients: Clients,
     /// The number of appends that are expected to wait concurrently.
     expected: u64,
-    /// The number of appends in the last round.
-    carried: u64,
 }
 
 impl Pacer {
@@ -136,9 +120,7 @@ impl Pacer {
         } else {
             return None;
         };
-        // A napping shard would not notice that all its clients are waiting.
-        let naps = self.carried < count;
-        Some(Linger { until, count, naps })
+        Some(Linger { until, count })
     }
 
     /// Returns whether the limit on syncs would delay a round.
@@ -163,7 +145,6 @@ impl Pacer {
         }
         let waiting = carried + round.arrived;
         self.clients.record(waiting);
-        self.carried = carried;
         // A drop may be random, so the estimate decreases by at most one per round.
         self.expected = waiting.max(self.expected.saturating_sub(1));
         self.period = smooth(self.period, began.since(self.last_began).min(WINDOW));

@@ -7,7 +7,7 @@ use types::Monotonic;
 
 use super::budget::DiskBudget;
 use super::limits::{Resource, Settings};
-use super::pace::{Linger, Round};
+use super::pace::Round;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -86,27 +86,12 @@ fn with_syncs(syncs: Option<u64>) -> DiskBudget {
     let mut budget = DiskBudget::default();
     budget.configure(Settings {
         syncs,
-        allows_naps: true,
         ..Settings::default()
     });
     budget
 }
 
-fn until(until: Monotonic) -> Linger {
-    Linger {
-        until,
-        count: 0,
-        naps: false,
-    }
-}
-
 fn record(budget: &mut DiskBudget, round: Round) {
-    if round
-        .due
-        .is_some_and(|due| until(due).shows_pause(round.began, Duration::ZERO))
-    {
-        budget.record_pause(round.began);
-    }
     let write = budget.begin_round(round.began, 4096);
     budget.end_round(write, round);
 }
@@ -407,34 +392,6 @@ fn a_pause_during_a_linger_counts_as_a_stall() {
     assert!((2_500..2_800).contains(&budget.limit(Resource::Syncs).unwrap()));
 }
 
-/// Returns whether a journal at a stated limit naps after some seconds, if every 100th linger of
-/// the first second ends late by `pause`, and every 100th sync takes `stall` longer.
-fn naps_after(seconds: u64, pause: Duration, stall: Duration) -> bool {
-    let mut budget = with_syncs(Some(1_000));
-    let mut now = Monotonic::ZERO;
-    let mut rounds = 0;
-    while now < at(seconds * 1_000_000) {
-        rounds += 1;
-        let is_hit = u32::from(rounds % 100 == 0 && now < at(1_000_000));
-        let due = budget.linger(now, 1).map(|it| it.until);
-        let began = due.unwrap_or(now).after(pause * is_hit);
-        now = began.after(SYNC + stall * is_hit);
-        let round = Round {
-            due,
-            ..round(began, now, 8)
-        };
-        record(&mut budget, round);
-    }
-    budget.linger(now, 1).unwrap().naps
-}
-
-#[test]
-fn only_pauses_of_the_machine_lead_to_naps_and_only_for_a_time() {
-    assert!(naps_after(60, MS * 4, Duration::ZERO));
-    assert!(!naps_after(70, MS * 4, Duration::ZERO));
-    assert!(!naps_after(2, Duration::ZERO, MS * 50));
-}
-
 /// Returns the percentage of ten minutes with a limit on syncs, if the machine pauses for 10 ms at random times,
 /// whatever the rate. `change` is applied to each round that such a pause has hit.
 fn limited_percent(mean_gap_us: u64, change: fn(&mut Round)) -> u64 {
@@ -449,7 +406,6 @@ fn limited_percent(mean_gap_us: u64, change: fn(&mut Round)) -> u64 {
             ..round(began, disk(began), 2)
         };
         if round.ended.since(began) > MS {
-            budget.record_pause(round.ended);
             change(&mut round);
         }
         record(&mut budget, round);
@@ -462,31 +418,26 @@ fn limited_percent(mean_gap_us: u64, change: fn(&mut Round)) -> u64 {
 }
 
 #[test]
-fn a_limit_that_prevents_no_stall_is_lifted_even_after_a_pause() {
-    for has_paused in [false, true] {
-        let mut budget = with_syncs(None);
-        let (mut now, mut stall_at) = (Monotonic::ZERO, at(100_000));
-        if has_paused {
-            budget.record_pause(now);
+fn a_limit_that_prevents_no_stall_is_lifted() {
+    let mut budget = with_syncs(None);
+    let (mut now, mut stall_at) = (Monotonic::ZERO, at(100_000));
+    while now < at(6_000_000) {
+        let due = budget.linger(now, 1).map(|it| it.until);
+        let began = due.unwrap_or(now);
+        now = began.after(MS / 2);
+        if began >= stall_at {
+            stall_at = stall_at.after(MS * 100);
+            now = now.after(MS * 10);
         }
-        while now < at(6_000_000) {
-            let due = budget.linger(now, 1).map(|it| it.until);
-            let began = due.unwrap_or(now);
-            now = began.after(MS / 2);
-            if began >= stall_at {
-                stall_at = stall_at.after(MS * 100);
-                now = now.after(MS * 10);
-            }
-            record(
-                &mut budget,
-                Round {
-                    due,
-                    ..round(began, now, 2)
-                },
-            );
-        }
-        assert_eq!(budget.limit(Resource::Syncs), None);
+        record(
+            &mut budget,
+            Round {
+                due,
+                ..round(began, now, 2)
+            },
+        );
     }
+    assert_eq!(budget.limit(Resource::Syncs), None);
 }
 
 #[test]
@@ -526,50 +477,6 @@ fn a_busy_host_is_seldom_taken_for_a_limit() {
 fn a_lack_of_cpu_time_and_rounds_without_waiters_never_cause_a_limit() {
     assert_eq!(limited_percent(30_000, |it| it.cpu_wait = MS * 9), 0);
     assert_eq!(limited_percent(30_000, |it| it.is_awaited = false), 0);
-}
-
-#[test]
-fn a_long_turn_is_not_taken_for_a_pause() {
-    assert!(until(at(0)).shows_pause(at(5_000), SYNC));
-    assert!(!until(at(0)).shows_pause(at(5_000), MS * 5));
-}
-
-#[test]
-fn naps_need_two_separate_pauses_and_can_be_turned_off() {
-    for (allows_naps, gap_us, naps) in [
-        (true, 100_000, true),
-        (true, 50, false),
-        (false, 100_000, false),
-    ] {
-        let mut budget = DiskBudget::default();
-        budget.configure(Settings {
-            allows_naps,
-            ..Settings::default()
-        });
-        budget.record_pause(at(0));
-        budget.record_pause(at(gap_us));
-        assert_eq!(budget.is_napping(at(gap_us)), naps);
-    }
-}
-
-#[test]
-fn a_shard_does_not_nap_while_all_its_clients_fit_into_each_round() {
-    for (arrived, naps) in [(0, false), (2, true)] {
-        let mut budget = with_syncs(None);
-        let mut now = Monotonic::ZERO;
-        for index in 1..550 {
-            let due = Some(now);
-            let began = now.after(MS * 10 * u32::from(index % 100 == 0));
-            now = began.after(SYNC);
-            let round = Round {
-                due,
-                arrived,
-                ..round(began, now, 8)
-            };
-            record(&mut budget, round);
-        }
-        assert_eq!(budget.linger(now, 1).unwrap().naps, naps);
-    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::tails::{Counted, Tails};
 use crate::config::{StoreOptions, direct_sizes};
 use crate::disk::Layout;
 use crate::metrics::StoreMetrics;
-use crate::scheduling::{Linger, Patience, Resource};
+use crate::scheduling::{Patience, Resource};
 
 /// The progress of a store's writes, as reported by its rounds, write-outs and direct writes.
 pub(crate) struct Writes {
@@ -135,23 +135,6 @@ impl Writes {
         Counted::new(&self.stalled)
     }
 
-    /// Waits until a round's deadline or until `enough` completes, and notices a paused machine.
-    pub(crate) async fn linger_round(&self, linger: Linger, enough: impl Future) {
-        let busy_time = runtime::busy_time();
-        let is_ahead = runtime::now() < linger.until;
-        if let Some(end) = linger.nap_end() {
-            runtime::allow_naps_until(end);
-        }
-        runtime::race(enough, runtime::sleep_until(linger.until)).await;
-        if linger.naps {
-            runtime::allow_naps_until(Monotonic::ZERO);
-        }
-        let now = runtime::now();
-        if is_ahead && linger.shows_pause(now, runtime::busy_time().saturating_sub(busy_time)) {
-            self.layout.budget().record_pause(now);
-        }
-    }
-
     /// Returns the size from which a log's pending batches are written directly to its segment.
     pub(crate) fn direct_size_min(&self, options: &StoreOptions) -> u64 {
         let sizes = direct_sizes(options.journal_file_size);
@@ -164,7 +147,6 @@ impl Writes {
         metrics.syncs_per_second_max = budget.limit(Resource::Syncs);
         metrics.operations_per_second_max = budget.limit(Resource::Operations);
         metrics.bytes_per_second_max = budget.limit(Resource::Bytes);
-        metrics.is_napping = budget.is_napping(runtime::now());
     }
 
     pub(super) fn begin_direct(&self) {

@@ -47,8 +47,6 @@ families! {
     /// Time that journal rounds waited for more appends or for the limit on syncs.
     JOURNAL_LINGER = "riverrun_journal_linger_seconds_total", Counter, ["shard", "directory"], "";
     /// 1 while the host is pausing the machine and shards therefore wake less often, otherwise 0.
-    /// See `shards.naps.enable`.
-    JOURNAL_NAPPING = "riverrun_journal_napping", Gauge, ["shard", "directory"], "";
     /// Stated or found limit on syncs, which the directory's shards share, or 0 for none.
     DISK_SYNC_LIMIT = "riverrun_disk_limit_syncs_per_second", Gauge, ["shard", "directory"], "";
     /// Stated or found limit on all operations, which the directory's shards share, or 0 for none.
@@ -206,7 +204,6 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
     (&JOURNAL_SIZE, |it| it.journal_size_bytes),
     (&JOURNAL_USED, |it| it.journal_live_bytes),
     (&JOURNAL_STALLS, |it| it.journal_stalls),
-    (&JOURNAL_NAPPING, |it| u64::from(it.is_napping)),
     (&DISK_SYNC_LIMIT, |it| it.syncs_per_second_max.unwrap_or(0)),
     (&DISK_OPERATION_LIMIT, |it| {
         it.operations_per_second_max.unwrap_or(0)

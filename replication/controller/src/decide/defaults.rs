@@ -17,8 +17,8 @@ use crate::decide::configs::{push_configs, reconcile};
 use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::error::DecideError;
 use crate::image::defaults::{
-    AWAITED_VOTERS, EXPECTED_PROTECTIONS, GROWN_AT, OPERATORS_MIN_ISR, PROTECTIONS, REPORTED_BY, UPGRADED_AT,
-    all_stored, run_number,
+    AWAITED_VOTERS, EXPECTED_PROTECTIONS, GROWN_AT, OPERATORS_MIN_ISR, PROTECTIONS, REPORTED_BY,
+    UPGRADED_AT, all_stored, run_number,
 };
 use crate::image::{BrokerEpoch, Configs, Image, MIN_INSYNC_REPLICAS, STORED, UNSET};
 use crate::mutants::{self, Mutant};

@@ -288,22 +288,3 @@ fn a_polling_shard_notices_timers_sockets_and_the_disk() {
         launched.unwrap();
     }
 }
-
-#[test]
-fn a_shard_that_may_nap_still_serves_timers_sockets_and_the_disk() {
-    let options = crate::testing::launch_options();
-    let launched = crate::launch(&options, |_: crate::Mesh<(), ()>| async {
-        crate::allow_naps_until(crate::now().after(Duration::from_hours(1)));
-        let work = async {
-            let dir = tempfile::tempdir().unwrap();
-            for index in 0..50 {
-                let file = write_pattern(&dir.path().join(index.to_string()), 4096).await;
-                file.sync_data().await.unwrap();
-                let _connected = pair().await;
-                crate::sleep(Duration::from_micros(500)).await;
-            }
-        };
-        crate::timeout(DEADLINE, work).await.unwrap();
-    });
-    launched.unwrap();
-}
