@@ -1,7 +1,7 @@
 //! Suggests replacements for unknown keys, such as Kafka's keys, topic configs, and keys in another
 //! unit.
 
-use controller::ConfigRefusal;
+use controller::{ConfigRefusal, did_you_mean};
 
 use super::error::NodeConfigError;
 use super::kafka_names::{self, Equivalent, PROTOCOLS_DOC};
@@ -207,6 +207,10 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
     ),
 ];
 
+pub(super) fn no_such_key(nearest: Option<&str>) -> String {
+    format!("there is no such key{}", did_you_mean(nearest))
+}
+
 /// Suggests what to write instead of `name = typed`. Returns `None` if the name is not recognized.
 pub(super) fn instead(name: &str, typed: &str) -> Option<String> {
     if let Some(row) = kafka_names::find(name) {
@@ -329,13 +333,6 @@ pub(super) fn unit_of(word: &str) -> Option<&'static str> {
         |known: &str| known == word || known.len() > 2 && known.strip_suffix('s') == Some(word);
     let found = UNITS.iter().find(|(known, _)| is_match(known));
     found.map(|&(_, unit)| unit)
-}
-
-/// Returns whether `meant` names a unit that `written` does not. To correct only the key could then
-/// turn 720 hours into 720 ms.
-pub(super) fn changes_unit(written: &str, meant: &str) -> bool {
-    let unit = |it: &str| it.rsplit('.').next().and_then(unit_of);
-    unit(meant).is_some() && unit(meant) != unit(written)
 }
 
 /// Finds the key that differs from `name` only in its unit. Returns that key and the unit of

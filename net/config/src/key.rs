@@ -1,6 +1,7 @@
 //! The definition of a configuration key, and suggestions for misspelled names.
 
-use super::advice::changes_unit;
+use controller::did_you_mean;
+
 use super::kind::{InvalidValue, Kind, Unit, Value};
 
 /// One configuration key.
@@ -19,21 +20,11 @@ pub(super) struct Key {
 
 /// The error for a name that matches no key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown configuration key {name:?}{}", did_you_mean(.name, *.nearest))]
+#[error("unknown configuration key {name:?}{}", did_you_mean(*.nearest))]
 pub struct UnknownKey {
     pub name: String,
     /// The key with the closest spelling, if any is close.
     pub(super) nearest: Option<&'static str>,
-}
-
-fn did_you_mean(name: &str, nearest: Option<&str>) -> String {
-    match nearest {
-        Some(key) if changes_unit(name, key) => {
-            format!("; did you mean {key}? Convert the value to its unit")
-        }
-        Some(key) => format!("; did you mean {key}?"),
-        None => String::new(),
-    }
 }
 
 impl Key {

@@ -251,7 +251,10 @@ impl NodeConfig {
                 self.is_broker() && !self.has_sasl_listener() && is_unintended
             }
             Protection::MappingRules(name) => {
-                self.is_broker() && self.mapping_rules().any(|it| it == (name, None))
+                let is_renamed =
+                    !self.has_listener(name) && self.mapping_rules().all(|it| it.1.is_none());
+                let mut without = self.mapping_rules().filter(|it| it.1.is_none());
+                self.is_broker() && without.any(|it| it.0 == name || is_renamed)
             }
             Protection::ClientCertificates(name) if !self.may_downgrade => {
                 let is_gone = !self.has_listener(name);

@@ -41,14 +41,8 @@ const UNENFORCED: &[(&str, &str)] = &[
 /// Kafka's other keys for the retention. It ignores them beside one with a smaller unit.
 const KAFKAS_UNITS: [&str; 2] = ["log.retention.hours", "log.retention.minutes"];
 
-const WITHOUT_UNIT: &str = "log.retention";
-
 /// The other names that ask to keep data, besides the keys that the cluster stores.
-const OTHER_KEEPING: [&str; 3] = [
-    "log.retention.days",
-    WITHOUT_UNIT,
-    "default.replication.factor",
-];
+const OTHER_KEEPING: [&str; 2] = ["log.retention.days", "default.replication.factor"];
 
 /// The edit distance up to which an unknown key counts as a misspelling of one that keeps data.
 const SLIP_MAX: usize = 2;
@@ -110,17 +104,8 @@ pub(super) fn check_keeping(
     given: &Given,
 ) -> Result<(), NodeConfigError> {
     let applies = |key: &str| given.get(key).map(String::as_str);
-    let Some(meant) = endangered_key(location, key, value, applies) else {
-        return Ok(());
-    };
-    if !advice::changes_unit(key, meant) {
-        return Err(misspelled(location, name, meant));
-    }
-    Err(NodeConfigError::Security {
-        location,
-        name: name.to_owned(),
-        why: format!("there is no such key; use {meant}, and convert the value to its unit"),
-    })
+    let meant = endangered_key(location, key, value, applies);
+    meant.map_or(Ok(()), |it| Err(misspelled(location, name, it)))
 }
 
 /// Fails if a setting in a unit that Kafka lacks keeps more than the value that `own` already has.
@@ -150,8 +135,10 @@ fn endangered_key<'a>(
     }
     let time = meant_time(key);
     if let Some((own, None)) = time {
-        // The value may mean any time.
-        return (applies(own) != Some("-1")).then_some(own);
+        // A bare number may mean any time.
+        let has_unit = value.ends_with(char::is_alphabetic);
+        let is_kept = applies(own) == Some("-1") || has_unit && suffices(own, applies(own), value);
+        return (!is_kept).then_some(own);
     }
     let Some(meant) = meant_to_keep(location, key) else {
         let (own, unit) = time?;
@@ -159,29 +146,31 @@ fn endangered_key<'a>(
     };
     let (own, typed) = match advice::in_another_unit(meant) {
         Some((own, unit)) => (own.name, advice::with_unit(value, unit)),
-        // Of the units that a bare number may have, days keep the most.
-        None if meant == WITHOUT_UNIT => ("log.retention.ms", advice::with_unit(value, "d")),
         None if meant == "log.dirs" => ("data.dir", value.to_owned()),
         None => (meant, value.to_owned()),
     };
     // A `RIVERRUN_*` variable must have the key's own unit.
-    let needs_own = meant == key || meant == WITHOUT_UNIT;
-    (!suffices(own, applies(own), &typed)).then_some(if needs_own { own } else { meant })
+    (!suffices(own, applies(own), &typed)).then_some(if meant == key { own } else { meant })
 }
 
-/// Returns the stored key of the time that `key` may mean, and the unit of `key` unless that is an
-/// unknown one such as `hrs` or `weeks`.
+/// Returns the stored key of the time that `key` may mean, and the unit of `key` unless it has none
+/// or an unknown one such as `hrs` or `weeks`.
 fn meant_time(key: &str) -> Option<(&'static str, Option<&'static str>)> {
-    let name = Some(key.trim_start_matches("log.")).filter(|it| it.len() <= NAME_LENGTH_MAX)?;
+    let name = Some(key).filter(|it| it.len() <= NAME_LENGTH_MAX)?;
     let spelled_out = name.split_once(".time.").map(|it| (it.0, "time"));
-    let (stem, word) = spelled_out.or_else(|| name.rsplit_once('.'))?;
-    let stored = node::keys().map(|it| it.name).filter(|it| is_stored(it));
-    let times = stored.filter_map(|own| {
-        let name = own.trim_start_matches("log.");
-        let own_stem = (name.strip_suffix(".ms")).or_else(|| name.strip_suffix(".minutes"))?;
-        Some((strsim::levenshtein(stem, own_stem), own))
+    let readings = [Some((name, "")), spelled_out, name.rsplit_once('.')];
+    let of_nodes = node::keys().map(|it| (it.name, it.name));
+    let of_topics = topic_keys::rows().map(|it| (it.name, it.key.name));
+    let stored = of_nodes.chain(of_topics).filter(|it| is_stored(it.1));
+    let stems = stored.filter_map(|(name, own)| {
+        let stem = (name.strip_suffix(".ms")).or_else(|| name.strip_suffix(".minutes"))?;
+        Some([stem, stem.trim_start_matches("log.")].map(|it| (it, own)))
     });
-    let (distance, own) = times.min()?;
+    let distances = stems.flatten().flat_map(|(known, own)| {
+        let readings = readings.into_iter().flatten();
+        readings.map(move |(stem, word)| (strsim::levenshtein(stem, known), own, word))
+    });
+    let (distance, own, word) = distances.min()?;
     let unit = advice::unit_of(word);
     let is_size = unit.map_or_else(
         || word == "size" || strsim::levenshtein(word, "bytes") <= SLIP_MAX,
@@ -208,7 +197,7 @@ fn misspelled(location: Location, name: &str, meant: &str) -> NodeConfigError {
     NodeConfigError::Security {
         location,
         name: name.to_owned(),
-        why: format!("there is no such key; did you mean {meant}?"),
+        why: advice::no_such_key(Some(meant)),
     }
 }
 

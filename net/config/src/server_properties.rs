@@ -56,10 +56,7 @@ pub(super) fn read(
             &reader.given,
         )?;
         let why = advice::no_effect(&name);
-        let nearest = || match advice::nearest_key(&name) {
-            Some(key) => format!("there is no such key; did you mean {key}?"),
-            None => "there is no such key".to_owned(),
-        };
+        let nearest = || advice::no_such_key(advice::nearest_key(&name));
         let why = why.unwrap_or_else(nearest);
         reader.ignore(property, why);
     }

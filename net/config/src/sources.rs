@@ -277,7 +277,7 @@ impl<'a> Variable<'a> {
             ignored.push(Ignored {
                 location,
                 name: self.name.clone(),
-                why: format!("there is no such key; did you mean {VARIABLE_PREFIX}{nearest}?"),
+                why: advice::no_such_key(Some(&format!("{VARIABLE_PREFIX}{nearest}"))),
             });
         }
         Ok(())

@@ -78,5 +78,5 @@ pub use log_ends::{LogEnd, LogEnds};
 pub use record::Record;
 pub use recovery::RecoveryTime;
 pub use request::{Decision, Reply, Request};
-pub use schema::{ConfigRefusal, ConfigSchema, ResourceKind};
+pub use schema::{ConfigRefusal, ConfigSchema, ResourceKind, did_you_mean};
 pub use settings::Settings;

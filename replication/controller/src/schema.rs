@@ -115,6 +115,18 @@ pub enum ConfigRefusal {
     TooLong { length: usize, max: usize },
 }
 
-fn did_you_mean(nearest: Option<&str>) -> String {
-    nearest.map_or_else(String::new, |name| format!("; did you mean {name}?"))
+/// Returns the end of a message about an unknown key. It names the unit, because to correct only the
+/// key could turn 720 hours into 720 ms.
+pub fn did_you_mean(nearest: Option<&str>) -> String {
+    let Some(name) = nearest else {
+        return String::new();
+    };
+    let last = name.rsplit(['.', '_']).next().unwrap_or_default();
+    let unit = match last.to_ascii_lowercase().as_str() {
+        "ms" => " Its unit is milliseconds",
+        "minutes" => " Its unit is minutes",
+        "bytes" => " Its unit is bytes",
+        _ => "",
+    };
+    format!("; did you mean {name}?{unit}")
 }

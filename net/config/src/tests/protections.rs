@@ -59,6 +59,10 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("offsets.retention.mins", "43200", ""),
         ("offset.retention.days", "30", "6"),
         ("log.retension.hrs", "720", ""),
+        ("logs.retention.seconds", "9999999", "60"),
+        ("log.cleaner.min.compaction.lag", "2592000000", ""),
+        ("offsets.retention", "30", ""),
+        ("delete.retention.hours", "720", "1"),
         ("data.dirs", "/a", "/a\nlog.dirs=/a"),
         ("min.isync.replicas", "3", ""),
         ("log.dirz", "/a", ""),
@@ -198,12 +202,19 @@ fn deletions_are_enabled_again_only_by_an_explicit_value() {
 fn logins_and_mapping_rules_end_only_with_their_waivers() {
     let certificates = "listeners=SSL://:1\nssl.client.auth=required";
     let rules = |it| format!("{certificates}\nssl.principal.mapping.rules={it}");
+    let renamed =
+        "listeners=A://:1\nlistener.security.protocol.map=A:SSL\nssl.client.auth=required";
     let (sasl, plain) = ("sasl.enabled.mechanisms=PLAIN", "listeners=PLAINTEXT://:1");
     for (last, lacking, waived) in [
         (
             rules("RULE:^CN=(.*),O=A$/$1/"),
             certificates,
             rules("DEFAULT"),
+        ),
+        (
+            rules("RULE:^CN=(.*),O=A$/$1/"),
+            renamed,
+            format!("{renamed}\nssl.principal.mapping.rules=DEFAULT"),
         ),
         (
             format!("listeners=SASL_SSL://:1\n{sasl}"),
@@ -236,10 +247,16 @@ fn logins_and_mapping_rules_end_only_with_their_waivers() {
 fn the_advice_for_another_unit_mentions_the_value() {
     for key in ["log.retention", "log.retention.hrs"] {
         let error = file(&format!("{key}=720")).unwrap_err();
-        assert!(error.contains("log.retention.ms, and convert"), "{error}");
+        assert!(
+            error.contains("log.retention.ms? Its unit is milli"),
+            "{error}"
+        );
     }
     let error = load(ConfigText::Toml(b"log.retention = 30"), &[]).unwrap_err();
-    assert!(error.contains("log.retention.ms? Convert"), "{error}");
+    assert!(
+        error.contains("log.retention.ms? Its unit is milli"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -165,7 +165,10 @@ fn errors_suggest_a_replacement_for_foreign_keys() {
     // A key with a similar spelling but a different unit is not suggested.
     for (line, hint) in [
         ("log.retention.fortnights = 1", ""),
-        ("log.retention = 1", "; did you mean log.retention.ms?"),
+        (
+            "log.retention = 1",
+            "; did you mean log.retention.ms? Its unit is milliseconds",
+        ),
     ] {
         let name = line.trim_end_matches(" = 1");
         let want = format!("line 1: unknown configuration key {name:?}{hint}");

@@ -86,14 +86,19 @@ fn expect_protections(before: &Image, draft: &mut Draft<'_>, registration: &Regi
     }
 }
 
-/// Stops expecting what a node now has, and the kinds of protection that no node has any longer.
+/// Stops expecting what a node now has, and the kinds of protection in which no node exceeds it.
 fn prune_expected(draft: &mut Draft<'_>) {
     let image = draft.image();
     let lists = image.brokers().map(|it| image.reported_protections(it.0));
-    let held: BTreeSet<&str> = lists.flat_map(|it| it.split(',')).map(kind_of).collect();
+    let held: BTreeSet<&str> = lists.flat_map(|it| it.split(',')).collect();
     let remaining = image.brokers().filter_map(|(node, _)| {
         let expected = image.expected_protections(node)?.split(',');
-        let kept = expected.filter(|it| held.contains(kind_of(it)));
+        let own = image.reported_protections(node);
+        let lacking = held
+            .iter()
+            .filter(|it| !own.split(',').any(|has| has == **it));
+        let kinds: Vec<&str> = lacking.map(|it| kind_of(it)).collect();
+        let kept = expected.filter(|it| kinds.contains(&kind_of(it)));
         Some((node, Vec::from_iter(kept).join(",")))
     });
     for (node, list) in Vec::from_iter(remaining) {

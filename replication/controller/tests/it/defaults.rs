@@ -182,6 +182,11 @@ fn nodes_that_start_together_are_expected_to_have_each_others_protections() {
     harness.fence(&[2]);
     (harness.commit(&Request::UnregisterBroker(NodeId(2)))).unwrap();
     assert_eq!(harness.image().expected_protections(NodeId(1)), None);
+
+    let mut harness = empty();
+    register(&mut harness, 1, 1, "a on X");
+    assert_eq!(register(&mut harness, 2, 1, "a on X,a on Y")[0], "a on Y");
+    assert_eq!(register(&mut harness, 2, 2, "a on X")[0], "");
 }
 
 #[test]
