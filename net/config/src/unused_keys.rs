@@ -1,6 +1,9 @@
 //! Kafka's configs of groups and brokers that can be set at runtime, but have no effect here. Tools
 //! set them and read them back, so they are validated, stored and reported, with a warning.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use super::kept_keys::KEPT_KEYS;
 use super::key::{INT_MAX, Key, TopicKey};
 use super::kind::{Kind, Unit};
@@ -230,19 +233,22 @@ pub(super) fn find_of_broker(name: &str) -> Option<&'static TopicKey> {
     is_kafka_broker_key(name).then_some(row)
 }
 
+/// The configs of Kafka's brokers, each with its default unless it has none.
+static KAFKA_BROKER_KEYS: LazyLock<BTreeMap<&str, Option<&str>>> = LazyLock::new(|| {
+    let rows = KAFKA_CONFIGS.lines().filter_map(|it| it.split_once(' '));
+    let rows = rows.filter(|(resource, _)| matches!(*resource, "static" | "dynamic"));
+    rows.map(|(_, it)| (it.split_once('=')).map_or((it, None), |it| (it.0, Some(it.1))))
+        .collect()
+});
+
 /// Returns whether Kafka's brokers have a config of this name.
 pub(super) fn is_kafka_broker_key(name: &str) -> bool {
-    let mut rows = KAFKA_CONFIGS.lines().filter_map(|it| it.split_once(' '));
-    rows.any(|(resource, setting)| {
-        matches!(resource, "static" | "dynamic") && setting.split('=').next() == Some(name)
-    })
+    KAFKA_BROKER_KEYS.contains_key(name)
 }
 
 /// Returns the default of a config of Kafka's brokers, unless it has none.
 pub(super) fn kafka_default(name: &str) -> Option<&'static str> {
-    let rows = KAFKA_CONFIGS.lines().filter_map(|it| it.split_once(' '));
-    let mut rows = rows.filter(|(resource, _)| matches!(*resource, "static" | "dynamic"));
-    rows.find_map(|(_, setting)| setting.strip_prefix(name)?.strip_prefix('='))
+    *KAFKA_BROKER_KEYS.get(name)?
 }
 
 const fn int(min: i64) -> Kind {

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use types::{Monotonic, TimestampMs};
 
@@ -10,8 +10,8 @@ use super::sys;
 use crate::clock_jumps::Origin;
 
 /// The origin of the monotonic clock, shared by all shards, and the wall clock at that moment.
-static START: LazyLock<(Instant, Origin)> =
-    LazyLock::new(|| (Instant::now(), Origin::new(wall_clock())));
+static START: LazyLock<(Duration, Origin)> =
+    LazyLock::new(|| (sys::monotonic_time(), Origin::new(wall_clock())));
 
 /// Reads the time that the process believes. Call this first, because a jump before it is followed.
 pub fn start_clocks() {
@@ -23,7 +23,8 @@ pub(super) fn origin() -> &'static Origin {
 }
 
 pub(crate) fn now() -> Monotonic {
-    Monotonic::from_start(START.0.elapsed())
+    let start = START.0;
+    Monotonic::from_start(sys::monotonic_time().saturating_sub(start))
 }
 
 /// Reads the wall clock. Times before the Unix epoch are clamped to it.

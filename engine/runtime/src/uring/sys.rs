@@ -664,9 +664,18 @@ fn isize_to_long(value: isize) -> libc::c_long {
 
 /// Returns the CPU time that this thread has used.
 pub(super) fn thread_time() -> Duration {
+    clock_time(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+/// Reads the monotonic clock with fewer instructions than `Instant::elapsed`.
+pub(super) fn monotonic_time() -> Duration {
+    clock_time(libc::CLOCK_MONOTONIC)
+}
+
+fn clock_time(clock: libc::clockid_t) -> Duration {
     let mut time = MaybeUninit::<libc::timespec>::uninit();
     // SAFETY: the pointer is valid for writes of one `timespec`.
-    let result = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, time.as_mut_ptr()) };
+    let result = unsafe { libc::clock_gettime(clock, time.as_mut_ptr()) };
     if result != 0 {
         return Duration::ZERO;
     }

@@ -187,6 +187,9 @@ fn age_max_ms(state: &LogState) -> u128 {
     let age_max = state.config.segment_age_max;
     let age_max = lag_max.map_or(age_max, |lag_max| age_max.min(lag_max));
     let jitter_max = state.config.segment_jitter_max.min(age_max);
+    if jitter_max.is_zero() {
+        return age_max.as_millis();
+    }
     let log = crc32c::crc32c(&state.staged_end.incarnation.0.to_le_bytes());
     let segment = state.active.at.segment.get();
     let part = crc32c::crc32c_append(log, &segment.to_le_bytes());

@@ -14,6 +14,7 @@
 //! 5. Only the principal that created a session can use or close it.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -138,17 +139,12 @@ impl Session {
             return;
         }
         self.size += partition.size();
-        self.push(Slot {
+        self.partitions.insert(partition.clone(), self.rank_next);
+        let slot = Slot {
             partition,
             params,
             sent: None,
-        });
-    }
-
-    /// Makes a slot the last one to be served.
-    fn push(&mut self, slot: Slot) {
-        self.partitions
-            .insert(slot.partition.clone(), self.rank_next);
+        };
         self.order.insert(self.rank_next, slot);
         self.rank_next += 1;
     }
@@ -334,13 +330,18 @@ impl Sessions {
         let Some(session) = self.by_id.get_mut(&id) else {
             return true;
         };
-        let Some(slot) = session.slot(partition) else {
+        let Some(rank) = session.partitions.get_mut(partition) else {
             return true;
         };
-        let changed = slot.sent.replace(sent) != Some(sent);
+        let Entry::Occupied(mut slot) = session.order.entry(*rank) else {
+            unreachable!("each partition has a slot");
+        };
+        let changed = slot.get_mut().sent.replace(sent) != Some(sent);
         if has_records {
-            let slot = session.order.remove(&session.partitions[partition]);
-            session.push(slot.expect("it was just found"));
+            let slot = slot.remove();
+            *rank = session.rank_next;
+            session.order.insert(*rank, slot);
+            session.rank_next += 1;
         }
         changed || has_records
     }

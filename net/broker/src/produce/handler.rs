@@ -210,7 +210,7 @@ fn plan(
     let RequestContext { shard, session, .. } = *context;
     let refusal = authorize_transaction(context, view).err();
     let request_code = request_error(view);
-    let mut outcomes = Vec::new();
+    let mut outcomes = Vec::with_capacity(view.partition_count().min(CLUSTER_PARTITIONS_MAX));
     let mut by_owner = ByOwner::new();
     let image = shard.image();
     let mut repeats = Budget::for_repeats();
