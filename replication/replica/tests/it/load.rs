@@ -237,15 +237,15 @@ fn a_first_checkpoint_is_not_compared_with_the_bursts_of_the_others() {
 
 #[test]
 pub(crate) fn a_stated_bandwidth_bounds_what_is_expected() {
-    for (checkpoint, stays) in [(600, true), (100, false)] {
+    for (checkpoint, stays) in [(1_200, true), (600, false)] {
         let mut it = Loop::new(200_000, 12, 1);
-        it.limit = Some(ByteCount(4_000_000));
-        assert_eq!(it.run(1_000, [speed(200_000); 2]), None);
+        it.limit = Some(ByteCount(16_000_000));
+        assert_eq!(it.run(100, [speed(40_000); 2]), None);
         let stalled = Speed {
             checkpoint: Some(checkpoint),
-            ..speed(200_000)
+            ..speed(40_000)
         };
-        assert_eq!(it.run(9_000, [speed(200_000), stalled]).is_none(), stays);
+        assert_eq!(it.run(9_000, [speed(40_000), stalled]).is_none(), stays);
     }
 }
 
