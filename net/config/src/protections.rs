@@ -5,7 +5,7 @@ use std::fmt;
 
 use controller::Image;
 use tls::ClientAuth;
-use types::{NodeId, Secret};
+use types::NodeId;
 
 use super::address::PLAINTEXT;
 use super::error::NodeConfigError;
@@ -25,7 +25,6 @@ const DOWNGRADE: &str =
 
 const CERTIFICATES_ON: &str = "client certificates on ";
 const RULES_ON: &str = "principal mapping rules on ";
-const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 
 /// Something that keeps clients out. Its text is what data directories and the metadata record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,7 +128,7 @@ impl NodeConfig {
             .filter_map(|(it, has)| has.then_some(it));
         let listeners = self.listeners_with_certificates();
         let listeners = listeners.map(|it| Protection::ClientCertificates(it.name.clone()));
-        let mapped = self.mapping_rules();
+        let mapped = self.security.mapping_rules();
         let mapped = mapped.filter(|it| it.1.is_some_and(|rules| rules.trim() != "DEFAULT"));
         let mapped = mapped.map(|it| Protection::MappingRules(it.0.to_owned()));
         let all = general.chain(listeners).chain(mapped);
@@ -141,7 +140,7 @@ impl NodeConfig {
 
     /// Fails if the configuration leaves out one of the [`Self::protections`] of its last run.
     pub fn check_last_run(&self, protections: &str) -> Result<(), String> {
-        let lost = Protection::list(protections).find(|it| self.omits(it));
+        let lost = Protection::list(protections).find(|it| self.has_lost(it, protections));
         lost.map_or(
             Ok(()),
             |it| Err(it.refusal(self, "this node last ran with")),
@@ -155,13 +154,15 @@ impl NodeConfig {
         let Some(expected) = expected.filter(|_| self.is_broker()) else {
             return Ok(());
         };
-        self.check_against(expected, "other nodes have")
+        let others = image.brokers().filter(|it| it.0 != self.node_id);
+        let all = Vec::from_iter(others.map(|it| image.reported_protections(it.0))).join(",");
+        self.check_against(expected, &all, "other nodes have")
     }
 
     /// Deletions are exempt, because [`Self::may_delete_topics`] covers them.
-    fn check_against(&self, protections: &str, holder: &str) -> Result<(), String> {
+    fn check_against(&self, protections: &str, all: &str, holder: &str) -> Result<(), String> {
         let mut theirs = Protection::list(protections);
-        let lost = theirs.find(|it| *it != Protection::NoDeletion && self.omits(it));
+        let lost = theirs.find(|it| *it != Protection::NoDeletion && self.has_lost(it, all));
         lost.map_or(Ok(()), |it| Err(it.refusal(self, holder)))
     }
 
@@ -176,7 +177,8 @@ impl NodeConfig {
         }
         for (node, _) in image.brokers() {
             let holder = format!("node {node} of the cluster has");
-            self.check_against(image.reported_protections(node), &holder)?;
+            let theirs = image.reported_protections(node);
+            self.check_against(theirs, theirs, &holder)?;
         }
         Ok(())
     }
@@ -221,17 +223,23 @@ impl NodeConfig {
         (self.security.listeners().iter()).any(|it| it.protocol.has_sasl())
     }
 
-    /// Returns the listeners on which a certificate is a login, each with the rules that it was given.
-    fn mapping_rules(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
-        self.security.certificate_listeners().map(|it| {
-            let rules = self.security.listener(&it.name).secret(MAPPING_RULES);
-            (it.name.as_str(), rules.map(Secret::expose))
-        })
-    }
-
     fn listeners_with_certificates(&self) -> impl Iterator<Item = &ListenerSecurity> {
         let listeners = self.security.listeners().iter();
         listeners.filter(|it| self.security.client_auth(it) == ClientAuth::Required)
+    }
+
+    /// Like [`Self::omits`], but follows mapping rules to a listener that may have been renamed. That is
+    /// any listener which `all` protections of the holders do not show to be without rules.
+    fn has_lost(&self, protection: &Protection, all: &str) -> bool {
+        let has = |wanted| Protection::list(all).any(|it| it == wanted);
+        let is_known = |name: &str| {
+            has(Protection::ClientCertificates(name.to_owned()))
+                && !has(Protection::MappingRules(name.to_owned()))
+        };
+        let is_gone = matches!(protection, Protection::MappingRules(it) if !self.has_listener(it));
+        let mut listeners = self.security.mapping_rules();
+        self.omits(protection)
+            || is_gone && self.is_broker() && listeners.any(|it| it.1.is_none() && !is_known(it.0))
     }
 
     /// Returns whether the node lacks a protection, and no setting says that it should.
@@ -251,10 +259,7 @@ impl NodeConfig {
                 self.is_broker() && !self.has_sasl_listener() && is_unintended
             }
             Protection::MappingRules(name) => {
-                let is_renamed =
-                    !self.has_listener(name) && self.mapping_rules().all(|it| it.1.is_none());
-                let mut without = self.mapping_rules().filter(|it| it.1.is_none());
-                self.is_broker() && without.any(|it| it.0 == name || is_renamed)
+                self.is_broker() && self.security.mapping_rules().any(|it| it == (name, None))
             }
             Protection::ClientCertificates(name) if !self.may_downgrade => {
                 let is_gone = !self.has_listener(name);

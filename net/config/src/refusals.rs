@@ -185,7 +185,8 @@ fn suffices(name: &str, applies: Option<&str>, typed: &str) -> bool {
         return false;
     };
     let Ok(text) = key.read(typed) else {
-        return applies.is_some();
+        // A value such as `1y` may mean any time.
+        return applies.is_some_and(|it| it == "-1" || !is_stored(name));
     };
     let value = applies.map_or_else(|| key.default_value(), |it| key.parse(it).ok());
     let kept = applies.unwrap_or(UNSET);

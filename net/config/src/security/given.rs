@@ -262,6 +262,7 @@ const ALWAYS_MET: &[&str] = &[
 fn is_requirement(name: &str, entry: &Entry) -> bool {
     let value = unquoted(entry.value.expose().trim());
     name.ends_with(".ssl.client.auth") && value.eq_ignore_ascii_case("required")
+        || name.ends_with(".ssl.principal.mapping.rules") && !value.is_empty()
 }
 
 fn ignored(entry: &Entry, why: &str) -> Ignored {

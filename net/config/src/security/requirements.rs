@@ -1,5 +1,7 @@
 //! Finds the settings that demand a certificate or a login, while clients would be served without.
 
+use types::Secret;
+
 use super::keys::find;
 use super::protocol::Protocol;
 use super::settings::{ListenerSecurity, Security, listener_prefix};
@@ -7,6 +9,7 @@ use crate::error::NodeConfigError;
 use crate::key::unquoted;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
+const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 
 impl Security {
     /// Returns the TLS listeners to which no value of `ssl.client.auth` applies.
@@ -14,6 +17,14 @@ impl Security {
         self.listeners().iter().filter(|it| {
             let scope = self.client_auth_scope(it);
             scope.is_some_and(|it| !it.has_client_auth())
+        })
+    }
+
+    /// Returns the listeners on which a certificate is a login, each with the rules that it was given.
+    pub(crate) fn mapping_rules(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        self.certificate_listeners().map(|it| {
+            let rules = self.listener(&it.name).secret(MAPPING_RULES);
+            (it.name.as_str(), rules.map(Secret::expose))
         })
     }
 
@@ -27,6 +38,7 @@ impl Security {
             let value = unquoted(entry.value.expose().trim());
             let gap = match row.key.name {
                 CLIENT_AUTH if value.eq_ignore_ascii_case("required") && prefix != "admin." => self.certificate_gap(prefix),
+                MAPPING_RULES if value != "DEFAULT" => self.rules_gap(prefix),
                 "sasl.enabled.mechanisms" if !value.is_empty() && !self.authenticates() => {
                     self.undecided_listeners().next().map(|it| {
                         format!(
@@ -43,6 +55,18 @@ impl Security {
             }
         }
         Ok(())
+    }
+
+    /// Describes the clients that escape mapping rules whose prefix names no listener.
+    fn rules_gap(&self, prefix: &str) -> Option<String> {
+        let mut listeners = self.listeners().iter();
+        let is_stray = prefix.starts_with("listener.name.")
+            && listeners.all(|it| listener_prefix(&it.name) != prefix);
+        let (open, _) = self.mapping_rules().find(|it| is_stray && it.1.is_none())?;
+        Some(format!(
+            "this node has no client listener of that name; set {}{MAPPING_RULES} to its rules or to DEFAULT",
+            listener_prefix(open)
+        ))
     }
 
     /// Describes the clients that escape `ssl.client.auth=required` with this prefix.

@@ -47,7 +47,7 @@ pub struct Security {
     /// Keyed by normalized name.
     entries: BTreeMap<String, Entry>,
     ignored: Vec<Ignored>,
-    /// The settings that require client certificates on a listener that the node does not have.
+    /// The settings that restrict client certificates on a listener that the node does not have.
     pub(super) strays: Vec<(String, Entry)>,
 }
 

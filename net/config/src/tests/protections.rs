@@ -63,6 +63,8 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("log.cleaner.min.compaction.lag", "2592000000", ""),
         ("offsets.retention", "30", ""),
         ("delete.retention.hours", "720", "1"),
+        ("log.retention.time", "1y\nlog.retention.hours=168", "1h"),
+        ("retention.ms", "forever\nlog.retention.hours=168", "1"),
         ("data.dirs", "/a", "/a\nlog.dirs=/a"),
         ("min.isync.replicas", "3", ""),
         ("log.dirz", "/a", ""),
@@ -189,6 +191,26 @@ fn each_listener_keeps_its_own_need_for_certificates() {
     );
     let with_logins = file("listeners=SASL_SSL://:1\nsasl.enabled.mechanisms=PLAIN").unwrap();
     assert_eq!(with_logins.check_last_run(&both), Ok(()));
+}
+
+#[test]
+fn mapping_rules_follow_a_renamed_listener_but_not_a_removed_one() {
+    let config = |listeners: &str, with_rules: &[&str]| {
+        let map = "listener.security.protocol.map=A:SSL,B:SSL,C:SSL\nssl.client.auth=required";
+        let rules =
+            |it| format!("listener.name.{it}.ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/");
+        let rules = Vec::from_iter(with_rules.iter().map(rules)).join("\n");
+        file(&format!("listeners={listeners}\n{map}\n{rules}"))
+    };
+    let starts = |last: &[&str], listeners, with_rules: &[&str]| {
+        let last = config("A://:1,B://:2", last).unwrap().protections();
+        let config = config(listeners, with_rules).unwrap();
+        config.check_last_run(&last).is_ok()
+    };
+    assert!(starts(&["b"], "A://:1", &[]) && starts(&["b"], "A://:1,C://:2", &["c"]));
+    assert!(!starts(&["a", "b"], "A://:1,C://:2", &["a"]));
+    let error = config("A://:1", &["x"]).unwrap_err();
+    assert!(error.contains("set listener.name.a.ssl"), "{error}");
 }
 
 #[test]
