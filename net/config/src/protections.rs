@@ -24,6 +24,9 @@ const DOWNGRADE: &str =
     "set listener.downgrade.enable=true (in the Helm chart, allowWeakerSecurity)";
 
 const CERTIFICATES_ON: &str = "client certificates on ";
+
+/// Stands for a listener without mapping rules among the protections of a node that has some.
+const NO_RULES_ON: &str = "no mapping rules on ";
 const RULES_ON: &str = "principal mapping rules on ";
 
 /// Something that keeps clients out. Its text is what data directories and the metadata record.
@@ -133,6 +136,10 @@ impl NodeConfig {
         let mapped = mapped.map(|it| Protection::MappingRules(it.0.to_owned()));
         let all = general.chain(listeners).chain(mapped);
         let mut all: Vec<String> = all.map(|it| it.to_string()).collect();
+        if all.iter().any(|it| it.starts_with(RULES_ON)) {
+            let without = self.security.mapping_rules().filter(|it| it.1.is_none());
+            all.extend(without.map(|it| format!("{NO_RULES_ON}{}", it.0)));
+        }
         let is_off = !self.has_authorizer() && !self.omits(&Protection::Authorizer);
         all.extend(is_off.then(|| ACLS_OFF.to_owned()));
         all.join(",")
@@ -231,11 +238,11 @@ impl NodeConfig {
     /// Like [`Self::omits`], but follows mapping rules to a listener that may have been renamed. That is
     /// any listener which `all` protections of the holders do not show to be without rules.
     fn has_lost(&self, protection: &Protection, all: &str) -> bool {
-        let has = |wanted| Protection::list(all).any(|it| it == wanted);
-        let is_known = |name: &str| {
-            has(Protection::ClientCertificates(name.to_owned()))
-                && !has(Protection::MappingRules(name.to_owned()))
+        let has = |prefix, name| {
+            all.split(',')
+                .any(|it| it.strip_prefix(prefix) == Some(name))
         };
+        let is_known = |name| has(NO_RULES_ON, name) && !has(RULES_ON, name);
         let is_gone = matches!(protection, Protection::MappingRules(it) if !self.has_listener(it));
         let mut listeners = self.security.mapping_rules();
         self.omits(protection)

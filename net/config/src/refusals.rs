@@ -90,8 +90,16 @@ pub(super) fn check_spelling(
     key: &str,
     value: &str,
 ) -> Result<(), NodeConfigError> {
+    // A slip in the prefix keeps these from being recognized as security settings. Bitnami's
+    // `tls.client.auth` has a check of its own.
+    let restriction = if key.ends_with("client.auth") && !key.starts_with("tls.") {
+        (value.eq_ignore_ascii_case("required")).then_some("listener.name.NAME.ssl.client.auth")
+    } else {
+        (key.ends_with("mapping.rules") && value != "DEFAULT")
+            .then_some("listener.name.NAME.ssl.principal.mapping.rules")
+    };
     let protects = |it: &&str| *it == AUTHORIZER || SWITCHES.contains(it) && is_false(value);
-    let meant = advice::nearest_key(key).filter(protects);
+    let meant = restriction.or_else(|| advice::nearest_key(key).filter(protects));
     meant.map_or(Ok(()), |it| Err(misspelled(location, name, it)))
 }
 

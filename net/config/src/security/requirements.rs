@@ -1,5 +1,6 @@
 //! Finds the settings that demand a certificate or a login, while clients would be served without.
 
+use tls::ClientAuth;
 use types::Secret;
 
 use super::keys::find;
@@ -38,7 +39,7 @@ impl Security {
             let value = unquoted(entry.value.expose().trim());
             let gap = match row.key.name {
                 CLIENT_AUTH if value.eq_ignore_ascii_case("required") && prefix != "admin." => self.certificate_gap(prefix),
-                MAPPING_RULES if value != "DEFAULT" => self.rules_gap(prefix),
+                MAPPING_RULES if value != "DEFAULT" => self.rules_gap(prefix, value),
                 "sasl.enabled.mechanisms" if !value.is_empty() && !self.authenticates() => {
                     self.undecided_listeners().next().map(|it| {
                         format!(
@@ -57,12 +58,20 @@ impl Security {
         Ok(())
     }
 
+    fn has_own(&self, listener: &str, key: &str) -> bool {
+        self.entries()
+            .contains_key(&(listener_prefix(listener) + key))
+    }
+
     /// Describes the clients that escape mapping rules whose prefix names no listener.
-    fn rules_gap(&self, prefix: &str) -> Option<String> {
+    fn rules_gap(&self, prefix: &str, rules: &str) -> Option<String> {
         let mut listeners = self.listeners().iter();
         let is_stray = prefix.starts_with("listener.name.")
             && listeners.all(|it| listener_prefix(&it.name) != prefix);
-        let (open, _) = self.mapping_rules().find(|it| is_stray && it.1.is_none())?;
+        let differs = |it: &(&str, Option<&str>)| {
+            it.1.map(str::trim) != Some(rules) && !self.has_own(it.0, MAPPING_RULES)
+        };
+        let (open, _) = self.mapping_rules().find(|it| is_stray && differs(it))?;
         Some(format!(
             "this node has no client listener of that name; set {}{MAPPING_RULES} to its rules or to DEFAULT",
             listener_prefix(open)
@@ -78,9 +87,15 @@ impl Security {
                        certificate; use SSL or SASL_SSL, or remove it";
             return Some(why.to_owned());
         }
-        let open = self
-            .undecided_listeners()
-            .next()
+        // The prefix may be a misspelling of any listener that only inherits its value.
+        let inherits_less = |it: &&ListenerSecurity| {
+            !prefix.is_empty()
+                && it.protocol.has_tls()
+                && self.client_auth(it) != ClientAuth::Required
+                && !self.has_own(&it.name, CLIENT_AUTH)
+        };
+        let open = (self.undecided_listeners().next())
+            .or_else(|| self.listeners().iter().find(inherits_less))
             .filter(|_| own.is_none())?;
         let cause = if prefix.is_empty() && open.protocol == Protocol::SaslSsl {
             "on a SASL_SSL listener, it counts only with the listener's prefix"

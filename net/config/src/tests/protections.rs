@@ -71,6 +71,12 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("super.users", "User:a", ""),
         ("allow.everyone.if.no.acl.found", "false", "true"),
         ("ssl.client.auth", "required", "none"),
+        ("listener.name.ssl.client.auth", "required", "none"),
+        (
+            "listeners.name.a.ssl.principal.mapping.rules",
+            "RULE:a/b/",
+            "DEFAULT",
+        ),
     ] {
         let with = |value| file(&format!("listeners=PLAINTEXT://:1\n{key}={value}"));
         let error = with(strict).unwrap_err();
@@ -107,6 +113,22 @@ fn required_certificates_reach_every_tls_listener_that_has_no_setting_of_its_own
         (
             "PLAINTEXT://:1,SSL://:2",
             "listener.name.plaintext.ssl.client.auth=required",
+            false,
+        ),
+        (
+            "SSL://:1",
+            "ssl.client.auth=none\nlistener.name.sl.ssl.client.auth=required",
+            false,
+        ),
+        (
+            "SSL://:1",
+            "ssl.client.auth=required\nlistener.name.sl.ssl.client.auth=required",
+            true,
+        ),
+        (
+            "SSL://:1",
+            "ssl.client.auth=required\nssl.principal.mapping.rules=DEFAULT\n\
+             listener.name.sl.ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/",
             false,
         ),
         ("SSL://:1", "sasl.enabled.mechanisms=PLAIN", false),
@@ -196,7 +218,7 @@ fn each_listener_keeps_its_own_need_for_certificates() {
 #[test]
 fn mapping_rules_follow_a_renamed_listener_but_not_a_removed_one() {
     let config = |listeners: &str, with_rules: &[&str]| {
-        let map = "listener.security.protocol.map=A:SSL,B:SSL,C:SSL\nssl.client.auth=required";
+        let map = "listener.security.protocol.map=A:SSL,B:SSL,C:SSL\nssl.client.auth=requested";
         let rules =
             |it| format!("listener.name.{it}.ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/");
         let rules = Vec::from_iter(with_rules.iter().map(rules)).join("\n");
