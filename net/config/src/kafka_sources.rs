@@ -197,7 +197,7 @@ pub(super) fn read_variables(environment: &[(String, String)]) -> Vec<KafkaSetti
 }
 
 fn is_protective(key: &str) -> bool {
-    key == AUTHORIZER || SWITCHES.contains(&key) || key.ends_with("ssl.client.auth")
+    key == AUTHORIZER || SWITCHES.contains(&key) || security::is_restriction(key)
 }
 
 fn read_variable((name, value): &(String, String)) -> Option<KafkaSetting> {

@@ -137,7 +137,8 @@ impl NodeConfig {
         let all = general.chain(listeners).chain(mapped);
         let mut all: Vec<String> = all.map(|it| it.to_string()).collect();
         if all.iter().any(|it| it.starts_with(RULES_ON)) {
-            let without = self.security.mapping_rules().filter(|it| it.1.is_none());
+            let without = self.security.mapping_rules();
+            let without = without.filter(|it| it.1.is_none_or(|rules| rules.trim() == "DEFAULT"));
             all.extend(without.map(|it| format!("{NO_RULES_ON}{}", it.0)));
         }
         let is_off = !self.has_authorizer() && !self.omits(&Protection::Authorizer);

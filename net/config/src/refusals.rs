@@ -8,6 +8,7 @@ use super::file::Given;
 use super::kafka_sources::KafkaSetting;
 use super::node::{self, NodeConfig};
 use super::protections::{AUTHORIZER, SWITCHES};
+use super::security::restricts;
 use super::stored_defaults::{is_stored, keeps_more};
 use super::unused_keys::kafka_default;
 use super::{advice, topic_keys};
@@ -44,6 +45,23 @@ const KAFKAS_UNITS: [&str; 2] = ["log.retention.hours", "log.retention.minutes"]
 /// The other names that ask to keep data, besides the keys that the cluster stores.
 const OTHER_KEEPING: [&str; 2] = ["log.retention.days", "default.replication.factor"];
 
+/// The ends of the keys that limit the clients of a listener, each with the whole key.
+const RESTRICTIONS: [(&str, &str); 4] = [
+    ("client.auth", "listener.name.NAME.ssl.client.auth"),
+    (
+        "mapping.rules",
+        "listener.name.NAME.ssl.principal.mapping.rules",
+    ),
+    (
+        "truststore.location",
+        "listener.name.NAME.ssl.truststore.location",
+    ),
+    (
+        "truststore.certificates",
+        "listener.name.NAME.ssl.truststore.certificates",
+    ),
+];
+
 /// The edit distance up to which an unknown key counts as a misspelling of one that keeps data.
 const SLIP_MAX: usize = 2;
 
@@ -53,7 +71,8 @@ const NAME_LENGTH_MAX: usize = 64;
 /// Fails if a setting that is about to be ignored would make Kafka refuse something.
 pub(super) fn check_ignored(setting: &KafkaSetting) -> Result<(), NodeConfigError> {
     let (key, value) = (setting.key(), setting.value());
-    if value.is_empty() {
+    // Bitnami's keys for client certificates have a check of their own.
+    if value.is_empty() || key.starts_with("tls.") && key.ends_with("client.auth") {
         return Ok(());
     }
     check_spelling(setting.location, &setting.shown_name(), &key, value)?;
@@ -90,14 +109,13 @@ pub(super) fn check_spelling(
     key: &str,
     value: &str,
 ) -> Result<(), NodeConfigError> {
-    // A slip in the prefix keeps these from being recognized as security settings. Bitnami's
-    // `tls.client.auth` has a check of its own.
-    let restriction = if key.ends_with("client.auth") && !key.starts_with("tls.") {
-        (value.eq_ignore_ascii_case("required")).then_some("listener.name.NAME.ssl.client.auth")
-    } else {
-        (key.ends_with("mapping.rules") && value != "DEFAULT")
-            .then_some("listener.name.NAME.ssl.principal.mapping.rules")
-    };
+    // A slip in the prefix keeps these from being recognized as security settings. The clients of
+    // Kafka's plug-ins have trust stores too, which restrict nothing here.
+    let restriction = RESTRICTIONS.into_iter().find_map(|(end, meant)| {
+        let is_meant =
+            key.ends_with(end) && (key.starts_with("listen") || !end.starts_with("trust"));
+        (is_meant && restricts(meant, value)).then_some(meant)
+    });
     let protects = |it: &&str| *it == AUTHORIZER || SWITCHES.contains(it) && is_false(value);
     let meant = restriction.or_else(|| advice::nearest_key(key).filter(protects));
     meant.map_or(Ok(()), |it| Err(misspelled(location, name, it)))
@@ -242,6 +260,7 @@ pub(super) fn check_unread(
             AUTHORIZER => config.given(AUTHORIZER).is_none(),
             key if SWITCHES.contains(&key) => is_false(value) && config.given(key).is_none(),
             "log.dirs" | "log.dir" => !value.is_empty() && config.given("data.dir").is_none(),
+            key if config.security.escaping(key, value).is_some() => true,
             key if key.ends_with("ssl.client.auth") => {
                 value.eq_ignore_ascii_case("required")
                     && config.security.undecided_listeners().next().is_some()

@@ -7,6 +7,7 @@ use types::Secret;
 use super::jaas_file::JaasFile;
 use super::keys::{PROTOCOL_MAP, find, keys, shown_name};
 use super::protocol::{Protocol, parse_map};
+use super::requirements::restricts;
 use super::settings::{Entry, ListenerSecurity, Security, listener_prefix};
 use crate::error::{Ignored, Location, NodeConfigError};
 use crate::key::{nearest, normalized, unquoted};
@@ -152,7 +153,9 @@ impl GivenSecurity {
         for (name, mut entry) in entries {
             if let Some(why) = no_effect(&name, &security) {
                 security.ignore(ignored(&entry, why));
-                if self.is_for_clients(&name) && is_requirement(&name, &entry) {
+                if self.is_for_clients(&name)
+                    && restricts(&name, unquoted(entry.value.expose().trim()))
+                {
                     security.strays.push((name, entry));
                 }
                 continue;
@@ -258,12 +261,6 @@ const ALWAYS_MET: &[&str] = &[
     "principal.builder.class",
     "sasl.oauthbearer.jwt.validator.class",
 ];
-
-fn is_requirement(name: &str, entry: &Entry) -> bool {
-    let value = unquoted(entry.value.expose().trim());
-    name.ends_with(".ssl.client.auth") && value.eq_ignore_ascii_case("required")
-        || name.ends_with(".ssl.principal.mapping.rules") && !value.is_empty()
-}
 
 fn ignored(entry: &Entry, why: &str) -> Ignored {
     Ignored {

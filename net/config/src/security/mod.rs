@@ -19,5 +19,6 @@ pub(super) use given::{GivenSecurity, is_security_name};
 pub(super) use jaas_file::JaasFile;
 pub(super) use keys::{find, keys, secret_keys, shown_name};
 pub use protocol::Protocol;
+pub(super) use requirements::{is_restriction, restricts};
 pub(super) use row::SecurityKey;
 pub use settings::{ListenerSecurity, Scope, Security};

@@ -11,6 +11,21 @@ use crate::key::unquoted;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
+const TRUSTSTORES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
+
+/// Returns whether a setting limits the clients of TLS listeners, whatever its prefix.
+pub(crate) fn restricts(name: &str, value: &str) -> bool {
+    if name.ends_with(CLIENT_AUTH) {
+        return value.eq_ignore_ascii_case("required");
+    }
+    is_restriction(name) && !["", "DEFAULT"].contains(&value)
+}
+
+/// Returns whether [`restricts`] holds for any value of this key.
+pub(crate) fn is_restriction(name: &str) -> bool {
+    let mut keys = [CLIENT_AUTH, MAPPING_RULES].into_iter().chain(TRUSTSTORES);
+    keys.any(|it| name.ends_with(it))
+}
 
 impl Security {
     /// Returns the TLS listeners to which no value of `ssl.client.auth` applies.
@@ -39,7 +54,6 @@ impl Security {
             let value = unquoted(entry.value.expose().trim());
             let gap = match row.key.name {
                 CLIENT_AUTH if value.eq_ignore_ascii_case("required") && prefix != "admin." => self.certificate_gap(prefix),
-                MAPPING_RULES if value != "DEFAULT" => self.rules_gap(prefix, value),
                 "sasl.enabled.mechanisms" if !value.is_empty() && !self.authenticates() => {
                     self.undecided_listeners().next().map(|it| {
                         format!(
@@ -51,31 +65,54 @@ impl Security {
                 }
                 _ => None,
             };
-            if let Some(why) = gap {
+            let is_stray = !self.entries().contains_key(name);
+            let stray_gap = || {
+                let open = listener_prefix(&self.escaping(name, value).filter(|_| is_stray)?.name);
+                let key = row.key.name;
+                Some(format!(
+                    "this node has no client listener of that name; set {open}{key} too"
+                ))
+            };
+            if let Some(why) = gap.or_else(stray_gap) {
                 return Err(entry.error(why));
             }
         }
         Ok(())
     }
 
-    fn has_own(&self, listener: &str, key: &str) -> bool {
-        self.entries()
-            .contains_key(&(listener_prefix(listener) + key))
-    }
-
-    /// Describes the clients that escape mapping rules whose prefix names no listener.
-    fn rules_gap(&self, prefix: &str, rules: &str) -> Option<String> {
-        let mut listeners = self.listeners().iter();
-        let is_stray = prefix.starts_with("listener.name.")
-            && listeners.all(|it| listener_prefix(&it.name) != prefix);
-        let differs = |it: &(&str, Option<&str>)| {
-            it.1.map(str::trim) != Some(rules) && !self.has_own(it.0, MAPPING_RULES)
+    /// Returns a listener that admits certificates which it would not with a setting that the node
+    /// skips. A prefix that names no listener may be a misspelling of any.
+    pub(crate) fn escaping(&self, name: &str, value: &str) -> Option<&ListenerSecurity> {
+        let (prefix, row) = find(name).filter(|it| it.0 != "admin." && restricts(name, value))?;
+        let (key, auth) = (row.key.name, |it| self.client_auth(it));
+        let differs = |it: &ListenerSecurity| {
+            let own = self.listener(&it.name).secret(key);
+            own.map(|it| it.expose().trim()) != Some(value)
         };
-        let (open, _) = self.mapping_rules().find(|it| is_stray && differs(it))?;
-        Some(format!(
-            "this node has no client listener of that name; set {}{MAPPING_RULES} to its rules or to DEFAULT",
-            listener_prefix(open)
-        ))
+        let mut all = self.listeners().iter();
+        let named = all.find(|it| listener_prefix(&it.name) == prefix);
+        self.listeners().iter().find(|&it| {
+            let (is_wider, keys) = match key {
+                CLIENT_AUTH => (
+                    it.protocol.has_tls() && auth(it) != ClientAuth::Required,
+                    &[key][..],
+                ),
+                MAPPING_RULES => (
+                    self.mapping_rules().any(|one| one.0 == it.name) && differs(it),
+                    &[key][..],
+                ),
+                _ => (
+                    auth(it) != ClientAuth::None && differs(it),
+                    &TRUSTSTORES[..],
+                ),
+            };
+            let has = |prefix: &str| {
+                keys.iter()
+                    .any(|key| self.entries().contains_key(&format!("{prefix}{key}")))
+            };
+            let has_decided = has(&listener_prefix(&it.name)) || prefix.is_empty() && has("");
+            is_wider && !has_decided && named.is_none_or(|one| one.name == it.name)
+        })
     }
 
     /// Describes the clients that escape `ssl.client.auth=required` with this prefix.
@@ -87,16 +124,7 @@ impl Security {
                        certificate; use SSL or SASL_SSL, or remove it";
             return Some(why.to_owned());
         }
-        // The prefix may be a misspelling of any listener that only inherits its value.
-        let inherits_less = |it: &&ListenerSecurity| {
-            !prefix.is_empty()
-                && it.protocol.has_tls()
-                && self.client_auth(it) != ClientAuth::Required
-                && !self.has_own(&it.name, CLIENT_AUTH)
-        };
-        let open = (self.undecided_listeners().next())
-            .or_else(|| self.listeners().iter().find(inherits_less))
-            .filter(|_| own.is_none())?;
+        let open = (self.undecided_listeners().next()).filter(|_| own.is_none())?;
         let cause = if prefix.is_empty() && open.protocol == Protocol::SaslSsl {
             "on a SASL_SSL listener, it counts only with the listener's prefix"
         } else {

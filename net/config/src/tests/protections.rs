@@ -217,12 +217,20 @@ fn each_listener_keeps_its_own_need_for_certificates() {
 
 #[test]
 fn mapping_rules_follow_a_renamed_listener_but_not_a_removed_one() {
+    for auth in ["requested", "required"] {
+        check_renames(auth);
+    }
+}
+
+fn check_renames(auth: &str) {
     let config = |listeners: &str, with_rules: &[&str]| {
-        let map = "listener.security.protocol.map=A:SSL,B:SSL,C:SSL\nssl.client.auth=requested";
+        let map = "listener.security.protocol.map=A:SSL,B:SSL,C:SSL";
         let rules =
             |it| format!("listener.name.{it}.ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/");
         let rules = Vec::from_iter(with_rules.iter().map(rules)).join("\n");
-        file(&format!("listeners={listeners}\n{map}\n{rules}"))
+        file(&format!(
+            "listeners={listeners}\n{map}\nssl.client.auth={auth}\n{rules}"
+        ))
     };
     let starts = |last: &[&str], listeners, with_rules: &[&str]| {
         let last = config("A://:1,B://:2", last).unwrap().protections();
@@ -316,4 +324,33 @@ fn without_downgrades_required_certificates_do_not_become_optional() {
         config.check_last_run(&last).is_ok()
     };
     assert!(starts_with("SASL_SSL://:1") && !starts_with("SASL_SSL://:1,PLAINTEXT://:2"));
+}
+
+#[test]
+fn a_restriction_is_not_lost_on_its_way_to_the_listener() {
+    let (rules, key) = ("RULE:^CN=(a)$/$1/", "KAFKA_SSL_PRINCIPAL_MAPPING_RULES");
+    let base = "listeners=SSL://:1\nssl.client.auth=required\nssl.truststore.location=/a";
+    let text = format!("{base}\nssl.principal.mapping.rules={rules}");
+    let config = load(ConfigText::Properties(text.as_bytes()), &[(key, "")]).unwrap();
+    assert!(config.protections().contains("mapping rules on SSL"));
+    for prefix in ["listener.name.sl", "listeners.name.ssl"] {
+        assert!(file(&format!("{base}\n{prefix}.ssl.truststore.location=/b")).is_err());
+    }
+    assert!(
+        file(&format!(
+            "{base}\nlistener.name.b.ssl.truststore.location=/a"
+        ))
+        .is_ok()
+    );
+
+    let toml = |auth: &str, variable| {
+        let text = format!("listen = 'SSL://127.0.0.1:1'\nssl.client.auth = '{auth}'");
+        load(ConfigText::Toml(text.as_bytes()), &[variable]).err()
+    };
+    let own = ("KAFKA_LISTENER_NAME_SSL_SSL_CLIENT_AUTH", "required");
+    assert_eq!(toml("required", own), None);
+    let slip = ("RIVERRUN_TLS_CLIENT_AUTH", "required");
+    for (auth, variable) in [("required", (key, rules)), ("none", own), ("none", slip)] {
+        assert!(toml(auth, variable).unwrap().contains(variable.0));
+    }
 }
