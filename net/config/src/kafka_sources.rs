@@ -191,7 +191,16 @@ pub(super) fn variable_name(name: &str) -> String {
 pub(super) fn read_variables(environment: &[(String, String)]) -> Vec<KafkaSetting> {
     let mut settings: Vec<_> = environment.iter().filter_map(read_variable).collect();
     // An unset variable of a Compose file is empty, and must not erase the file's requirement.
-    settings.retain(|it| !(it.value().is_empty() && is_protective(&it.key())));
+    // It may clear a trust store that another variable replaces.
+    let stem = |it: &KafkaSetting| Some(it.key().split_once("truststore.")?.0.to_owned());
+    let stores = settings
+        .iter()
+        .filter(|it| !it.value().is_empty() && is_protective(&it.key()));
+    let replaced: Vec<String> = stores.filter_map(stem).collect();
+    settings.retain(|it| {
+        let is_replaced = stem(it).is_some_and(|it| replaced.contains(&it));
+        !it.value().is_empty() || !is_protective(&it.key()) || is_replaced
+    });
     settings.sort_by_key(|it| it.name.starts_with("KAFKA_CFG_"));
     settings
 }
@@ -289,6 +298,11 @@ pub(super) fn check_client_auth(
             "Bitnami's image requires client certificates by default; set ssl.client.auth to required or none",
         ));
     }
+    let is_known = |name: &str| {
+        let mut listeners = security.listeners().iter();
+        ["controller", "inter.broker"].contains(&name)
+            || listeners.any(|it| normalized(&it.name) == name)
+    };
     for setting in settings {
         let (key, value) = (setting.key(), setting.value().to_ascii_lowercase());
         let name = (key.strip_prefix("tls.")).and_then(|it| it.strip_suffix("client.auth"));
@@ -297,7 +311,11 @@ pub(super) fn check_client_auth(
         };
         let is_open = |it: &&ListenerSecurity| {
             let is_meant = match name.strip_suffix('.') {
-                Some(name) => it.protocol.has_tls() && name == normalized(&it.name),
+                Some(name) if is_known(name) => {
+                    it.protocol.has_tls() && name == normalized(&it.name)
+                }
+                // The name may be a misspelling of any listener.
+                Some(_) => it.protocol.has_tls() && !has_own_client_auth(settings, &it.name),
                 None => it.protocol == Protocol::Ssl && !has_own_client_auth(settings, &it.name),
             };
             let actual = security.client_auth(it);

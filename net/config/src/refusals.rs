@@ -46,20 +46,32 @@ const KAFKAS_UNITS: [&str; 2] = ["log.retention.hours", "log.retention.minutes"]
 const OTHER_KEEPING: [&str; 2] = ["log.retention.days", "default.replication.factor"];
 
 /// The ends of the keys that limit the clients of a listener, each with the whole key.
-const RESTRICTIONS: [(&str, &str); 4] = [
-    ("client.auth", "listener.name.NAME.ssl.client.auth"),
-    (
-        "mapping.rules",
-        "listener.name.NAME.ssl.principal.mapping.rules",
-    ),
-    (
-        "truststore.location",
-        "listener.name.NAME.ssl.truststore.location",
-    ),
-    (
-        "truststore.certificates",
-        "listener.name.NAME.ssl.truststore.certificates",
-    ),
+const RESTRICTIONS: [(&str, &str); 7] = [
+    ("client.auth", "ssl.client.auth"),
+    ("mapping.rules", "ssl.principal.mapping.rules"),
+    ("truststore.location", "ssl.truststore.location"),
+    ("truststore.certificates", "ssl.truststore.certificates"),
+    ("expected.audience", "sasl.oauthbearer.expected.audience"),
+    ("expected.issuer", "sasl.oauthbearer.expected.issuer"),
+    ("jwks.endpoint.url", "sasl.oauthbearer.jwks.endpoint.url"),
+];
+
+/// The first words of the keys of Kafka's plug-ins. Their clients have such settings too, which restrict nothing here.
+const PLUG_INS: [&str; 14] = [
+    "confluent",
+    "consumer",
+    "cruise",
+    "jmx",
+    "kafka",
+    "metric",
+    "metrics",
+    "oauth",
+    "producer",
+    "remote",
+    "rest",
+    "rlmm",
+    "rsm",
+    "zookeeper",
 ];
 
 /// The edit distance up to which an unknown key counts as a misspelling of one that keeps data.
@@ -109,15 +121,20 @@ pub(super) fn check_spelling(
     key: &str,
     value: &str,
 ) -> Result<(), NodeConfigError> {
-    // A slip in the prefix keeps these from being recognized as security settings. The clients of
-    // Kafka's plug-ins have trust stores too, which restrict nothing here.
-    let restriction = RESTRICTIONS.into_iter().find_map(|(end, meant)| {
-        let is_meant =
-            key.ends_with(end) && (key.starts_with("listen") || !end.starts_with("trust"));
-        (is_meant && restricts(meant, value)).then_some(meant)
-    });
+    // A slip in the prefix keeps these from being recognized as security settings.
+    let is_own = !PLUG_INS.contains(&key.split('.').next().unwrap_or_default());
+    let mut restrictions = RESTRICTIONS
+        .iter()
+        .filter(|it| is_own && key.ends_with(it.0));
+    if let Some((_, meant)) = restrictions.find(|it| restricts(it.1, value)) {
+        return Err(misspelled(
+            location,
+            name,
+            &format!("listener.name.NAME.{meant}"),
+        ));
+    }
     let protects = |it: &&str| *it == AUTHORIZER || SWITCHES.contains(it) && is_false(value);
-    let meant = restriction.or_else(|| advice::nearest_key(key).filter(protects));
+    let meant = advice::nearest_key(key).filter(protects);
     meant.map_or(Ok(()), |it| Err(misspelled(location, name, it)))
 }
 

@@ -166,8 +166,8 @@ impl<'a> Sources<'a> {
         file::settings(&mut given, &self.settings, resolver)?;
         let ambiguities = given.ambiguities();
         let mut config = NodeConfig::from_checked(given)?;
+        check_client_auth(&self.kafka, &config.security)?;
         if self.toml.is_none() {
-            check_client_auth(&self.kafka, &config.security)?;
             config.check_plugins(&self.kafka);
         } else {
             refusals::check_unread(&self.kafka, &config)?;

@@ -12,8 +12,13 @@ use crate::key::unquoted;
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 const TRUSTSTORES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
+const TOKEN_CHECKS: [&str; 3] = [
+    "sasl.oauthbearer.expected.audience",
+    "sasl.oauthbearer.expected.issuer",
+    "sasl.oauthbearer.jwks.endpoint.url",
+];
 
-/// Returns whether a setting limits the clients of TLS listeners, whatever its prefix.
+/// Returns whether a setting limits the clients of a listener, whatever its prefix.
 pub(crate) fn restricts(name: &str, value: &str) -> bool {
     if name.ends_with(CLIENT_AUTH) {
         return value.eq_ignore_ascii_case("required");
@@ -23,8 +28,10 @@ pub(crate) fn restricts(name: &str, value: &str) -> bool {
 
 /// Returns whether [`restricts`] holds for any value of this key.
 pub(crate) fn is_restriction(name: &str) -> bool {
-    let mut keys = [CLIENT_AUTH, MAPPING_RULES].into_iter().chain(TRUSTSTORES);
-    keys.any(|it| name.ends_with(it))
+    let keys = [CLIENT_AUTH, MAPPING_RULES].into_iter();
+    keys.chain(TRUSTSTORES)
+        .chain(TOKEN_CHECKS)
+        .any(|it| name.ends_with(it))
 }
 
 impl Security {
@@ -80,7 +87,7 @@ impl Security {
         Ok(())
     }
 
-    /// Returns a listener that admits certificates which it would not with a setting that the node
+    /// Returns a listener that admits clients which it would not with a setting that the node
     /// skips. A prefix that names no listener may be a misspelling of any.
     pub(crate) fn escaping(&self, name: &str, value: &str) -> Option<&ListenerSecurity> {
         let (prefix, row) = find(name).filter(|it| it.0 != "admin." && restricts(name, value))?;
@@ -101,6 +108,11 @@ impl Security {
                     self.mapping_rules().any(|one| one.0 == it.name) && differs(it),
                     &[key][..],
                 ),
+                // A listener that accepts tokens must have a value, unless that check is turned off.
+                _ if TOKEN_CHECKS.contains(&key) => (
+                    it.protocol.has_sasl() && self.entries().contains_key(key) && differs(it),
+                    &[key][..],
+                ),
                 _ => (
                     auth(it) != ClientAuth::None && differs(it),
                     &TRUSTSTORES[..],
@@ -110,7 +122,9 @@ impl Security {
                 keys.iter()
                     .any(|key| self.entries().contains_key(&format!("{prefix}{key}")))
             };
-            let has_decided = has(&listener_prefix(&it.name)) || prefix.is_empty() && has("");
+            let own = listener_prefix(&it.name);
+            let has_decided =
+                has(&own) || has(&format!("{own}oauthbearer.")) || prefix.is_empty() && has("");
             is_wider && !has_decided && named.is_none_or(|one| one.name == it.name)
         })
     }

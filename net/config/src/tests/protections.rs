@@ -333,7 +333,12 @@ fn a_restriction_is_not_lost_on_its_way_to_the_listener() {
     let text = format!("{base}\nssl.principal.mapping.rules={rules}");
     let config = load(ConfigText::Properties(text.as_bytes()), &[(key, "")]).unwrap();
     assert!(config.protections().contains("mapping rules on SSL"));
-    for prefix in ["listener.name.sl", "listeners.name.ssl"] {
+    for prefix in [
+        "listener.name.sl",
+        "listeners.name.ssl",
+        "listner.name.ssl",
+        "external",
+    ] {
         assert!(file(&format!("{base}\n{prefix}.ssl.truststore.location=/b")).is_err());
     }
     assert!(
@@ -342,6 +347,27 @@ fn a_restriction_is_not_lost_on_its_way_to_the_listener() {
         ))
         .is_ok()
     );
+    assert!(file(&format!("{base}\nzookeeper.ssl.truststore.location=/b")).is_ok());
+    let replaced = [
+        ("KAFKA_SSL_TRUSTSTORE_LOCATION", ""),
+        ("KAFKA_SSL_TRUSTSTORE_CERTIFICATES", "x"),
+    ];
+    let config = load(ConfigText::Properties(base.as_bytes()), &replaced).unwrap();
+    assert!(
+        config
+            .security
+            .listener("SSL")
+            .secret("ssl.truststore.location")
+            .is_none()
+    );
+    let audience = |stray| {
+        let key = "sasl.oauthbearer.expected.audience";
+        file(&format!(
+            "listeners=SASL_SSL://:1\n{key}=a\nlistener.name.x.{key}={stray}"
+        ))
+        .is_ok()
+    };
+    assert!(audience("a") && !audience("b"));
 
     let toml = |auth: &str, variable| {
         let text = format!("listen = 'SSL://127.0.0.1:1'\nssl.client.auth = '{auth}'");
@@ -350,7 +376,12 @@ fn a_restriction_is_not_lost_on_its_way_to_the_listener() {
     let own = ("KAFKA_LISTENER_NAME_SSL_SSL_CLIENT_AUTH", "required");
     assert_eq!(toml("required", own), None);
     let slip = ("RIVERRUN_TLS_CLIENT_AUTH", "required");
-    for (auth, variable) in [("required", (key, rules)), ("none", own), ("none", slip)] {
+    let bitnamis =
+        ["KAFKA_TLS_CLIENT_AUTH", "KAFKA_TLS_SL_CLIENT_AUTH"].map(|it| ("none", (it, "required")));
+    for (auth, variable) in [("required", (key, rules)), ("none", own), ("none", slip)]
+        .into_iter()
+        .chain(bitnamis)
+    {
         assert!(toml(auth, variable).unwrap().contains(variable.0));
     }
 }

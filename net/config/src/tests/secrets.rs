@@ -310,7 +310,8 @@ fn bitnamis_request_for_client_certificates_is_never_ignored() {
         ("SSL", "", general, "true", true),
         ("SSL", requested, general, "require", true),
         ("SSL", "", general, "none", false),
-        ("SSL", "", own, "required", false),
+        ("SSL", "", own, "required", true),
+        ("SSL", exempt, own, "required", false),
         ("PLAINTEXT", "", general, "required", false),
     ] {
         let text = format!("listeners={protocol}://:1\n{more}");
