@@ -192,15 +192,17 @@ pub(super) fn read_variables(environment: &[(String, String)]) -> Vec<KafkaSetti
     let mut settings: Vec<_> = environment.iter().filter_map(read_variable).collect();
     // An unset variable of a Compose file is empty, and must not erase the file's requirement.
     // It may clear a trust store that another variable replaces.
-    let stem = |it: &KafkaSetting| Some(it.key().split_once("truststore.")?.0.to_owned());
-    let stores = settings
-        .iter()
-        .filter(|it| !it.value().is_empty() && is_protective(&it.key()));
-    let replaced: Vec<String> = stores.filter_map(stem).collect();
-    settings.retain(|it| {
-        let is_replaced = stem(it).is_some_and(|it| replaced.contains(&it));
-        !it.value().is_empty() || !is_protective(&it.key()) || is_replaced
-    });
+    let given = settings.iter().filter(|it| !it.value().is_empty());
+    let given: Vec<String> = given.map(KafkaSetting::key).collect();
+    let is_replaced = |key: &str| {
+        let other = (key
+            .strip_suffix("truststore.location")
+            .map(|it| (it, "certificates")))
+        .or_else(|| Some((key.strip_suffix("truststore.certificates")?, "location")));
+        other.is_some_and(|(stem, last)| given.contains(&format!("{stem}truststore.{last}")))
+    };
+    settings
+        .retain(|it| !it.value().is_empty() || !is_protective(&it.key()) || is_replaced(&it.key()));
     settings.sort_by_key(|it| it.name.starts_with("KAFKA_CFG_"));
     settings
 }
@@ -300,7 +302,13 @@ pub(super) fn check_client_auth(
     }
     let is_known = |name: &str| {
         let mut listeners = security.listeners().iter();
+        let lines = settings
+            .iter()
+            .filter(|it| it.key() == "controller.listener.names");
         ["controller", "inter.broker"].contains(&name)
+            || lines
+                .flat_map(KafkaSetting::items)
+                .any(|it| normalized(it) == name)
             || listeners.any(|it| normalized(&it.name) == name)
     };
     for setting in settings {
@@ -310,13 +318,15 @@ pub(super) fn check_client_auth(
             continue;
         };
         let is_open = |it: &&ListenerSecurity| {
+            let inherits = !has_own_client_auth(settings, &it.name)
+                && !security.has_own(&it.name, "ssl.client.auth");
             let is_meant = match name.strip_suffix('.') {
                 Some(name) if is_known(name) => {
                     it.protocol.has_tls() && name == normalized(&it.name)
                 }
                 // The name may be a misspelling of any listener.
-                Some(_) => it.protocol.has_tls() && !has_own_client_auth(settings, &it.name),
-                None => it.protocol == Protocol::Ssl && !has_own_client_auth(settings, &it.name),
+                Some(_) => it.protocol.has_tls() && inherits,
+                None => it.protocol == Protocol::Ssl && inherits,
             };
             let actual = security.client_auth(it);
             let is_weaker = actual == ClientAuth::None

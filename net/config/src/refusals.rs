@@ -3,6 +3,7 @@
 
 use controller::image::UNSET;
 
+use self::SharedWith::{Clients, Nobody, PlugIns};
 use super::error::{Location, NodeConfigError};
 use super::file::Given;
 use super::kafka_sources::KafkaSetting;
@@ -45,33 +46,61 @@ const KAFKAS_UNITS: [&str; 2] = ["log.retention.hours", "log.retention.minutes"]
 /// The other names that ask to keep data, besides the keys that the cluster stores.
 const OTHER_KEEPING: [&str; 2] = ["log.retention.days", "default.replication.factor"];
 
+/// Who besides a broker's listeners has a setting.
+#[derive(Clone, Copy)]
+enum SharedWith {
+    Nobody,
+    PlugIns,
+    /// Containers also set it for their tools and health checks, under any prefix.
+    Clients,
+}
+
 /// The ends of the keys that limit the clients of a listener, each with the whole key.
-const RESTRICTIONS: [(&str, &str); 7] = [
-    ("client.auth", "ssl.client.auth"),
-    ("mapping.rules", "ssl.principal.mapping.rules"),
-    ("truststore.location", "ssl.truststore.location"),
-    ("truststore.certificates", "ssl.truststore.certificates"),
-    ("expected.audience", "sasl.oauthbearer.expected.audience"),
-    ("expected.issuer", "sasl.oauthbearer.expected.issuer"),
-    ("jwks.endpoint.url", "sasl.oauthbearer.jwks.endpoint.url"),
+const RESTRICTIONS: [(&str, &str, SharedWith); 9] = [
+    ("client.auth", "ssl.client.auth", Nobody),
+    ("mapping.rules", "ssl.principal.mapping.rules", Nobody),
+    ("enabled.mechanisms", "sasl.enabled.mechanisms", Nobody),
+    ("truststore.location", "ssl.truststore.location", PlugIns),
+    (
+        "truststore.certificates",
+        "ssl.truststore.certificates",
+        PlugIns,
+    ),
+    (
+        "expected.audience",
+        "sasl.oauthbearer.expected.audience",
+        PlugIns,
+    ),
+    (
+        "expected.issuer",
+        "sasl.oauthbearer.expected.issuer",
+        PlugIns,
+    ),
+    (
+        "jwks.endpoint.url",
+        "sasl.oauthbearer.jwks.endpoint.url",
+        PlugIns,
+    ),
+    ("jaas.config", "sasl.jaas.config", Clients),
 ];
 
-/// The first words of the keys of Kafka's plug-ins. Their clients have such settings too, which restrict nothing here.
-const PLUG_INS: [&str; 14] = [
-    "confluent",
-    "consumer",
-    "cruise",
-    "jmx",
-    "kafka",
+/// The beginnings of the keys of Kafka's plug-ins.
+const PLUG_INS: &[&str] = &[
+    "confluent.",
+    "consumer.",
+    "cruise.",
+    "jmx.",
+    "kafka.rest.",
+    "ldap.",
     "metric",
-    "metrics",
-    "oauth",
-    "producer",
-    "remote",
-    "rest",
-    "rlmm",
-    "rsm",
-    "zookeeper",
+    "oauth.",
+    "producer.",
+    "remote.",
+    "rest.",
+    "rlmm.",
+    "rsm.",
+    "schema.",
+    "zookeeper.",
 ];
 
 /// The edit distance up to which an unknown key counts as a misspelling of one that keeps data.
@@ -122,11 +151,15 @@ pub(super) fn check_spelling(
     value: &str,
 ) -> Result<(), NodeConfigError> {
     // A slip in the prefix keeps these from being recognized as security settings.
-    let is_own = !PLUG_INS.contains(&key.split('.').next().unwrap_or_default());
+    let is_own = |shared| match shared {
+        Nobody => !key.starts_with("confluent."),
+        PlugIns => !PLUG_INS.iter().any(|it| key.starts_with(it)),
+        Clients => key.starts_with("list"),
+    };
     let mut restrictions = RESTRICTIONS
         .iter()
-        .filter(|it| is_own && key.ends_with(it.0));
-    if let Some((_, meant)) = restrictions.find(|it| restricts(it.1, value)) {
+        .filter(|it| key.ends_with(it.0) && is_own(it.2));
+    if let Some((_, meant, _)) = restrictions.find(|it| restricts(it.1, value)) {
         return Err(misspelled(
             location,
             name,

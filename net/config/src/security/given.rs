@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::Secret;
 
 use super::jaas_file::JaasFile;
-use super::keys::{PROTOCOL_MAP, find, keys, shown_name};
+use super::keys::{PROTOCOL_MAP, find, is_mechanism, keys, shown_name};
 use super::protocol::{Protocol, parse_map};
 use super::requirements::restricts;
 use super::settings::{Entry, ListenerSecurity, Security, listener_prefix};
@@ -301,18 +301,6 @@ fn no_effect(name: &str, security: &Security) -> Option<&'static str> {
     }
     let row = WITHOUT_EFFECT.iter().find(|(known, _)| *known == name);
     row.map(|&(_, why)| why)
-}
-
-/// Returns whether a normalized prefix is that of a mechanism.
-fn is_mechanism(prefix: &str) -> bool {
-    [
-        "plain.",
-        "scram.sha.256.",
-        "scram.sha.512.",
-        "oauthbearer.",
-        "gssapi.",
-    ]
-    .contains(&prefix)
 }
 
 /// Returns false if a prefix names a mechanism that is not supported, or that the key cannot have.

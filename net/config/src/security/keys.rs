@@ -33,6 +33,18 @@ pub(crate) fn secret_keys() -> impl Iterator<Item = &'static str> {
     ])
 }
 
+/// Returns whether a normalized prefix is that of a mechanism.
+pub(super) fn is_mechanism(prefix: &str) -> bool {
+    [
+        "plain.",
+        "scram.sha.256.",
+        "scram.sha.512.",
+        "oauthbearer.",
+        "gssapi.",
+    ]
+    .contains(&prefix)
+}
+
 /// Returns the name of a security setting for messages. If it runs on after a secret key, a
 /// separator is missing, and the rest is a part of the secret.
 pub(crate) fn shown_name(name: &str) -> String {

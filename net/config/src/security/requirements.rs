@@ -3,7 +3,7 @@
 use tls::ClientAuth;
 use types::Secret;
 
-use super::keys::find;
+use super::keys::{find, is_mechanism};
 use super::protocol::Protocol;
 use super::settings::{ListenerSecurity, Security, listener_prefix};
 use crate::error::NodeConfigError;
@@ -12,11 +12,7 @@ use crate::key::unquoted;
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 const TRUSTSTORES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
-const TOKEN_CHECKS: [&str; 3] = [
-    "sasl.oauthbearer.expected.audience",
-    "sasl.oauthbearer.expected.issuer",
-    "sasl.oauthbearer.jwks.endpoint.url",
-];
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
 /// Returns whether a setting limits the clients of a listener, whatever its prefix.
 pub(crate) fn restricts(name: &str, value: &str) -> bool {
@@ -28,10 +24,9 @@ pub(crate) fn restricts(name: &str, value: &str) -> bool {
 
 /// Returns whether [`restricts`] holds for any value of this key.
 pub(crate) fn is_restriction(name: &str) -> bool {
-    let keys = [CLIENT_AUTH, MAPPING_RULES].into_iter();
-    keys.chain(TRUSTSTORES)
-        .chain(TOKEN_CHECKS)
-        .any(|it| name.ends_with(it))
+    let mut keys = [CLIENT_AUTH, MAPPING_RULES].into_iter().chain(TRUSTSTORES);
+    keys.any(|it| name.ends_with(it))
+        || find(name).is_some_and(|it| it.1.key.name.starts_with("sasl."))
 }
 
 impl Security {
@@ -61,7 +56,7 @@ impl Security {
             let value = unquoted(entry.value.expose().trim());
             let gap = match row.key.name {
                 CLIENT_AUTH if value.eq_ignore_ascii_case("required") && prefix != "admin." => self.certificate_gap(prefix),
-                "sasl.enabled.mechanisms" if !value.is_empty() && !self.authenticates() => {
+                MECHANISMS if !value.is_empty() && !self.authenticates() => {
                     self.undecided_listeners().next().map(|it| {
                         format!(
                             "the listener {} has no SASL, and would serve clients without a login; use \
@@ -87,6 +82,16 @@ impl Security {
         Ok(())
     }
 
+    /// Returns whether a listener, or one of its mechanisms, has a value of its own for a key.
+    pub(crate) fn has_own(&self, listener: &str, key: &str) -> bool {
+        let prefix = listener_prefix(listener);
+        let mut rests = self
+            .entries()
+            .keys()
+            .filter_map(|it| it.strip_prefix(&prefix)?.strip_suffix(key));
+        rests.any(|it| it.is_empty() || is_mechanism(it))
+    }
+
     /// Returns a listener that admits clients which it would not with a setting that the node
     /// skips. A prefix that names no listener may be a misspelling of any.
     pub(crate) fn escaping(&self, name: &str, value: &str) -> Option<&ListenerSecurity> {
@@ -108,23 +113,21 @@ impl Security {
                     self.mapping_rules().any(|one| one.0 == it.name) && differs(it),
                     &[key][..],
                 ),
-                // A listener that accepts tokens must have a value, unless that check is turned off.
-                _ if TOKEN_CHECKS.contains(&key) => (
-                    it.protocol.has_sasl() && self.entries().contains_key(key) && differs(it),
-                    &[key][..],
-                ),
+                _ if key.starts_with("sasl.") => {
+                    let mechanisms = self.listener(&it.name).text(MECHANISMS).unwrap_or_default();
+                    let checks_tokens = key.contains(".oauthbearer.expected.")
+                        && mechanisms.to_ascii_uppercase().contains("OAUTHBEARER");
+                    let applies = checks_tokens || self.entries().contains_key(key);
+                    (it.protocol.has_sasl() && applies && differs(it), &[key][..])
+                }
                 _ => (
                     auth(it) != ClientAuth::None && differs(it),
                     &TRUSTSTORES[..],
                 ),
             };
-            let has = |prefix: &str| {
-                keys.iter()
-                    .any(|key| self.entries().contains_key(&format!("{prefix}{key}")))
-            };
-            let own = listener_prefix(&it.name);
+            let has_general = |key: &str| prefix.is_empty() && self.entries().contains_key(key);
             let has_decided =
-                has(&own) || has(&format!("{own}oauthbearer.")) || prefix.is_empty() && has("");
+                (keys.iter()).any(|key| self.has_own(&it.name, key) || has_general(key));
             is_wider && !has_decided && named.is_none_or(|one| one.name == it.name)
         })
     }

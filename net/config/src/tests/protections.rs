@@ -72,6 +72,7 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("allow.everyone.if.no.acl.found", "false", "true"),
         ("ssl.client.auth", "required", "none"),
         ("listener.name.ssl.client.auth", "required", "none"),
+        ("kafka.ssl.client.auth", "required", "none"),
         (
             "listeners.name.a.ssl.principal.mapping.rules",
             "RULE:a/b/",
@@ -368,6 +369,19 @@ fn a_restriction_is_not_lost_on_its_way_to_the_listener() {
         .is_ok()
     };
     assert!(audience("a") && !audience("b"));
+    let sasl = "listeners=SASL_SSL://:1\nsasl.enabled.mechanisms=PLAIN,OAUTHBEARER";
+    for line in [
+        "sasl.enabled.mechanisms=PLAIN",
+        "sasl.oauthbearer.expected.issuer=a",
+    ] {
+        assert!(file(&format!("{sasl}\nlistener.name.x.{line}")).is_err());
+        assert!(
+            file(&format!(
+                "{sasl}\nlistener.name.x.{line}\nlistener.name.sasl_ssl.{line}"
+            ))
+            .is_ok()
+        );
+    }
 
     let toml = |auth: &str, variable| {
         let text = format!("listen = 'SSL://127.0.0.1:1'\nssl.client.auth = '{auth}'");
