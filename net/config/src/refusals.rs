@@ -9,7 +9,7 @@ use super::file::Given;
 use super::kafka_sources::KafkaSetting;
 use super::node::{self, NodeConfig};
 use super::protections::{AUTHORIZER, SWITCHES};
-use super::security::restricts;
+use super::security::{listener_prefix, restricts};
 use super::stored_defaults::{is_stored, keeps_more};
 use super::unused_keys::kafka_default;
 use super::{advice, topic_keys};
@@ -152,9 +152,9 @@ pub(super) fn check_spelling(
 ) -> Result<(), NodeConfigError> {
     // A slip in the prefix keeps these from being recognized as security settings.
     let is_own = |shared| match shared {
-        Nobody => !key.starts_with("confluent."),
+        Nobody => !key.starts_with("confluent.") && !key.starts_with("kafka.rest."),
         PlugIns => !PLUG_INS.iter().any(|it| key.starts_with(it)),
-        Clients => key.starts_with("list"),
+        Clients => key.starts_with("list") || key.contains(".plain."),
     };
     let mut restrictions = RESTRICTIONS
         .iter()
@@ -304,9 +304,14 @@ pub(super) fn check_unread(
     variables: &[KafkaSetting],
     config: &NodeConfig,
 ) -> Result<(), NodeConfigError> {
+    let lines = variables
+        .iter()
+        .filter(|it| it.key() == "controller.listener.names");
+    let controllers = Vec::from_iter(lines.flat_map(KafkaSetting::items).map(listener_prefix));
     let is_missed = |setting: &&KafkaSetting| {
         let (key, value) = (setting.key(), setting.value());
         match key.as_str() {
+            key if controllers.iter().any(|it| key.starts_with(it)) => false,
             AUTHORIZER => config.given(AUTHORIZER).is_none(),
             key if SWITCHES.contains(&key) => is_false(value) && config.given(key).is_none(),
             "log.dirs" | "log.dir" => !value.is_empty() && config.given("data.dir").is_none(),

@@ -202,7 +202,7 @@ impl GivenSecurity {
         }
         security.check_tls()?;
         if let Some(file) = &self.jaas_file {
-            file.apply(&mut security)?;
+            file.apply(&mut security, &self.controller_listeners)?;
         }
         Ok(security)
     }

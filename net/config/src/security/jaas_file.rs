@@ -58,7 +58,11 @@ impl JaasFile {
     }
 
     /// Supplies the JAAS entry of each mechanism that needs one and has none in the settings.
-    pub(super) fn apply(&self, security: &mut Security) -> Result<(), NodeConfigError> {
+    pub(super) fn apply(
+        &self,
+        security: &mut Security,
+        controllers: &[String],
+    ) -> Result<(), NodeConfigError> {
         let wanted = mechanisms_without_entry(security);
         if wanted.is_empty() {
             security.ignore(self.ignored(
@@ -69,8 +73,24 @@ impl JaasFile {
         let text = providers::read_text(Path::new(&self.path));
         let text = text.map_err(|error| self.error(format!("it cannot be read: {error}")))?;
         let sections = jaas::parse_file(&text).map_err(|error| self.error(error.to_string()))?;
+        let names = security
+            .listeners()
+            .iter()
+            .map(|it| &it.name)
+            .chain(controllers);
+        let known =
+            Vec::from_iter(names.map(|it| format!("{}.{SECTION}", it.to_ascii_lowercase())));
+        let suffix = format!(".{SECTION}");
+        let stray = sections
+            .keys()
+            .find(|it| it.ends_with(&suffix) && !known.contains(it));
         for (listener, mechanism) in wanted {
             let own = format!("{}.{SECTION}", listener.to_ascii_lowercase());
+            if let Some(stray) = stray.filter(|_| !sections.contains_key(&own)) {
+                let why =
+                    format!("its section {stray} names no listener; remove it, or call it {own}");
+                return Err(self.error(why));
+            }
             let section = sections.get(&own).or_else(|| sections.get(SECTION));
             let class = mechanism.login_module();
             let mut modules = section

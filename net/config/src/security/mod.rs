@@ -21,4 +21,5 @@ pub(super) use keys::{find, keys, secret_keys, shown_name};
 pub use protocol::Protocol;
 pub(super) use requirements::{is_restriction, restricts};
 pub(super) use row::SecurityKey;
+pub(super) use settings::listener_prefix;
 pub use settings::{ListenerSecurity, Scope, Security};

@@ -72,7 +72,7 @@ impl Security {
                 let open = listener_prefix(&self.escaping(name, value).filter(|_| is_stray)?.name);
                 let key = row.key.name;
                 Some(format!(
-                    "this node has no client listener of that name; set {open}{key} too"
+                    "this node has no client listener of that name; remove it, or set {open}{key} in its place"
                 ))
             };
             if let Some(why) = gap.or_else(stray_gap) {
@@ -87,8 +87,9 @@ impl Security {
         let prefix = listener_prefix(listener);
         let mut rests = self
             .entries()
-            .keys()
-            .filter_map(|it| it.strip_prefix(&prefix)?.strip_suffix(key));
+            .iter()
+            .filter(|it| !it.1.value.expose().trim().is_empty())
+            .filter_map(|(it, _)| it.strip_prefix(&prefix)?.strip_suffix(key));
         rests.any(|it| it.is_empty() || is_mechanism(it))
     }
 
@@ -100,6 +101,10 @@ impl Security {
         let differs = |it: &ListenerSecurity| {
             let own = self.listener(&it.name).secret(key);
             own.map(|it| it.expose().trim()) != Some(value)
+        };
+        let enables = |it: &ListenerSecurity, mechanism| {
+            let mechanisms = self.listener(&it.name).text(MECHANISMS).unwrap_or_default();
+            mechanisms.to_ascii_uppercase().contains(mechanism)
         };
         let mut all = self.listeners().iter();
         let named = all.find(|it| listener_prefix(&it.name) == prefix);
@@ -113,10 +118,13 @@ impl Security {
                     self.mapping_rules().any(|one| one.0 == it.name) && differs(it),
                     &[key][..],
                 ),
+                // The users of PLAIN have several sources, so nothing shows that a listener has its own.
+                "sasl.jaas.config" if prefix.ends_with(".plain.") => {
+                    (it.protocol.has_sasl() && enables(it, "PLAIN"), &[][..])
+                }
                 _ if key.starts_with("sasl.") => {
-                    let mechanisms = self.listener(&it.name).text(MECHANISMS).unwrap_or_default();
-                    let checks_tokens = key.contains(".oauthbearer.expected.")
-                        && mechanisms.to_ascii_uppercase().contains("OAUTHBEARER");
+                    let checks_tokens =
+                        key.contains(".oauthbearer.expected.") && enables(it, "OAUTHBEARER");
                     let applies = checks_tokens || self.entries().contains_key(key);
                     (it.protocol.has_sasl() && applies && differs(it), &[key][..])
                 }

@@ -51,7 +51,7 @@ pub struct Security {
     pub(super) strays: Vec<(String, Entry)>,
 }
 
-pub(super) fn listener_prefix(name: &str) -> String {
+pub(crate) fn listener_prefix(name: &str) -> String {
     format!("listener.name.{}.", normalized(name))
 }
 

@@ -73,6 +73,7 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("ssl.client.auth", "required", "none"),
         ("listener.name.ssl.client.auth", "required", "none"),
         ("kafka.ssl.client.auth", "required", "none"),
+        ("lisener.name.a.plain.sasl.jaas.config", "x", ""),
         (
             "listeners.name.a.ssl.principal.mapping.rules",
             "RULE:a/b/",
@@ -382,7 +383,16 @@ fn a_restriction_is_not_lost_on_its_way_to_the_listener() {
             .is_ok()
         );
     }
+    let scram =
+        "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=a.ScramLoginModule required;";
+    let users = "listener.name.x.plain.sasl.jaas.config=a.PlainLoginModule required;";
+    let error = file(&format!("{sasl}\n{scram}\n{users}")).unwrap_err();
+    assert!(error.contains("no client listener of that name"), "{error}");
+}
 
+#[test]
+fn a_restriction_in_a_variable_is_not_skipped_beside_a_toml_file() {
+    let (rules, key) = ("RULE:^CN=(a)$/$1/", "KAFKA_SSL_PRINCIPAL_MAPPING_RULES");
     let toml = |auth: &str, variable| {
         let text = format!("listen = 'SSL://127.0.0.1:1'\nssl.client.auth = '{auth}'");
         load(ConfigText::Toml(text.as_bytes()), &[variable]).err()

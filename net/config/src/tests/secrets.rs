@@ -141,6 +141,7 @@ fn a_jaas_file_supplies_the_users_that_no_setting_does() {
     for (content, want) in [
         ("KafkaServer {", "a section is not of the form"),
         ("KafkaServer { a.B required; };", "needs org.apache"),
+        (&own.replace("service.", "srvice."), "names no listener"),
         (&own.replace("${p}", "${q}"), "no -D option defines"),
         (&own.replace("${p}", "$(cat /a)"), "nothing has replaced"),
         (&own.replace("${p}", "${env:ADMIN"), "nothing has replaced"),
