@@ -96,6 +96,13 @@ impl KafkaSetting {
     }
 
     pub(super) fn refused(&self, why: impl Into<String>) -> NodeConfigError {
+        if security::find(&self.key()).is_some_and(|it| it.1.is_secret) {
+            return NodeConfigError::Security {
+                location: self.location,
+                name: self.shown_name(),
+                why: why.into(),
+            };
+        }
         NodeConfigError::Untranslatable {
             location: self.location,
             name: self.shown_name(),

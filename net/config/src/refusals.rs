@@ -9,7 +9,7 @@ use super::file::Given;
 use super::kafka_sources::KafkaSetting;
 use super::node::{self, NodeConfig};
 use super::protections::{AUTHORIZER, SWITCHES};
-use super::security::{listener_prefix, restricts};
+use super::security::{has_users, listener_prefix, restricts};
 use super::stored_defaults::{is_stored, keeps_more};
 use super::unused_keys::kafka_default;
 use super::{advice, topic_keys};
@@ -154,7 +154,7 @@ pub(super) fn check_spelling(
     let is_own = |shared| match shared {
         Nobody => !key.starts_with("confluent.") && !key.starts_with("kafka.rest."),
         PlugIns => !PLUG_INS.iter().any(|it| key.starts_with(it)),
-        Clients => key.starts_with("list") || key.contains(".plain."),
+        Clients => key.starts_with("list") || key.contains(".plain.") || has_users(value),
     };
     let mut restrictions = RESTRICTIONS
         .iter()

@@ -57,12 +57,31 @@ impl JaasFile {
         }
     }
 
+    /// Fails if general users would apply in place of those in a listener's own section.
+    fn check_shadowed(&self, security: &Security) -> Result<(), NodeConfigError> {
+        if !(security.entries().get(KEY)).is_some_and(|it| has_users(it.value.expose())) {
+            return Ok(());
+        }
+        let text = providers::read_text(Path::new(&self.path)).unwrap_or_default();
+        let sections = jaas::parse_file(&text).unwrap_or_default();
+        let listeners = security.listeners().iter();
+        let inheriting = listeners.filter(|it| !has_own_users(security, &it.name));
+        let mut own = inheriting.map(|it| format!("{}.{SECTION}", it.name.to_ascii_lowercase()));
+        own.find(|it| sections.contains_key(it))
+            .map_or(Ok(()), |it| {
+                Err(self.error(format!(
+                    "{KEY} would apply in place of its section {it}; remove one of them"
+                )))
+            })
+    }
+
     /// Supplies the JAAS entry of each mechanism that needs one and has none in the settings.
     pub(super) fn apply(
         &self,
         security: &mut Security,
         controllers: &[String],
     ) -> Result<(), NodeConfigError> {
+        self.check_shadowed(security)?;
         let wanted = mechanisms_without_entry(security);
         if wanted.is_empty() {
             security.ignore(self.ignored(
@@ -81,11 +100,14 @@ impl JaasFile {
         let known =
             Vec::from_iter(names.map(|it| format!("{}.{SECTION}", it.to_ascii_lowercase())));
         let suffix = format!(".{SECTION}");
-        let stray = sections
-            .keys()
-            .find(|it| it.ends_with(&suffix) && !known.contains(it));
         for (listener, mechanism) in wanted {
             let own = format!("{}.{SECTION}", listener.to_ascii_lowercase());
+            let is_slip =
+                |it: &str| strsim::levenshtein(&it.to_lowercase(), &own.to_lowercase()) <= 2;
+            let mut unknown = sections
+                .keys()
+                .filter(|it| !known.contains(it) && *it != SECTION);
+            let stray = unknown.find(|it| it.ends_with(&suffix) || is_slip(it));
             if let Some(stray) = stray.filter(|_| !sections.contains_key(&own)) {
                 let why =
                     format!("its section {stray} names no listener; remove it, or call it {own}");
@@ -162,11 +184,25 @@ fn mechanism_prefix(listener: &str, mechanism: Mechanism) -> String {
 }
 
 /// Returns whether a JAAS line defines users, or is malformed and seems meant to.
-fn has_users(line: &str) -> bool {
+pub(crate) fn has_users(line: &str) -> bool {
     match jaas::parse(line) {
         Ok(entry) => !plain::Users::of(&entry).is_empty(),
         Err(_) => line.contains("user_"),
     }
+}
+
+/// Returns whether a setting with a listener's prefix names its users. The entries that a JAAS file
+/// has supplied may be from the general section, and are the only ones named like their key.
+pub(super) fn has_own_users(security: &Security, listener: &str) -> bool {
+    let prefixes = [
+        mechanism_prefix(listener, Mechanism::Plain),
+        listener_prefix(listener),
+    ];
+    prefixes.into_iter().map(|it| it + KEY).any(|key| {
+        security.entries().get(&key).is_some_and(|it| {
+            has_users(it.value.expose()) && (it.location != Location::Environment || it.name != key)
+        })
+    })
 }
 
 /// SCRAM is left out, because its entry has no options that a server uses.

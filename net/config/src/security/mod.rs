@@ -16,7 +16,7 @@ mod settings;
 mod tests;
 
 pub(super) use given::{GivenSecurity, is_security_name};
-pub(super) use jaas_file::JaasFile;
+pub(super) use jaas_file::{JaasFile, has_users};
 pub(super) use keys::{find, keys, secret_keys, shown_name};
 pub use protocol::Protocol;
 pub(super) use requirements::{is_restriction, restricts};

@@ -3,6 +3,7 @@
 use tls::ClientAuth;
 use types::Secret;
 
+use super::jaas_file::{has_own_users, has_users};
 use super::keys::{find, is_mechanism};
 use super::protocol::Protocol;
 use super::settings::{ListenerSecurity, Security, listener_prefix};
@@ -118,9 +119,13 @@ impl Security {
                     self.mapping_rules().any(|one| one.0 == it.name) && differs(it),
                     &[key][..],
                 ),
-                // The users of PLAIN have several sources, so nothing shows that a listener has its own.
-                "sasl.jaas.config" if prefix.ends_with(".plain.") => {
-                    (it.protocol.has_sasl() && enables(it, "PLAIN"), &[][..])
+                "sasl.jaas.config" if prefix.ends_with(".plain.") || has_users(value) => {
+                    let has_general = prefix.is_empty() && self.entries().contains_key(key);
+                    let is_set = has_general || has_own_users(self, &it.name);
+                    (
+                        it.protocol.has_sasl() && enables(it, "PLAIN") && !is_set,
+                        &[][..],
+                    )
                 }
                 _ if key.starts_with("sasl.") => {
                     let checks_tokens =

@@ -397,6 +397,19 @@ fn a_restriction_in_a_variable_is_not_skipped_beside_a_toml_file() {
         let text = format!("listen = 'SSL://127.0.0.1:1'\nssl.client.auth = '{auth}'");
         load(ConfigText::Toml(text.as_bytes()), &[variable]).err()
     };
+    let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=hidden;";
+    let variable = [("KAFKA_LISTENER_NAME_SASL_SSL_PLAIN_SASL_JAAS_CONFIG", users)];
+    let text = "listen = 'SASL_SSL://127.0.0.1:1'\nsasl.enabled.mechanisms = 'PLAIN'";
+    let error = load(ConfigText::Toml(text.as_bytes()), &variable).unwrap_err();
+    assert!(
+        error.contains(variable[0].0) && !error.contains("hidden"),
+        "{error}"
+    );
+    let text = format!("{text}\n'listener.name.sasl_ssl.plain.sasl.jaas.config' = '{users}'");
+    assert_eq!(
+        load(ConfigText::Toml(text.as_bytes()), &variable).err(),
+        None
+    );
     let own = ("KAFKA_LISTENER_NAME_SSL_SSL_CLIENT_AUTH", "required");
     assert_eq!(toml("required", own), None);
     let slip = ("RIVERRUN_TLS_CLIENT_AUTH", "required");

@@ -132,13 +132,22 @@ fn a_jaas_file_supplies_the_users_that_no_setting_does() {
         (&general, "", "one"),
         (&general, &of_client, "one"),
         (&own, "", "two"),
-        (&own, &setting, "three"),
+        (&general, &setting, "three"),
     ] {
         let (config, printed) = load(content, more).unwrap();
         assert_eq!(plain_entry(&config).options["user_a"].expose(), want);
         assert_eq!(printed.contains("the JAAS file"), want == "three");
     }
+    assert!(
+        load(&own, &setting)
+            .unwrap_err()
+            .contains("remove one of them")
+    );
     for (content, want) in [
+        (
+            &*own.replace(".KafkaServer", ".KafkaSever"),
+            "names no listener",
+        ),
         ("KafkaServer {", "a section is not of the form"),
         ("KafkaServer { a.B required; };", "needs org.apache"),
         (&own.replace("service.", "srvice."), "names no listener"),
