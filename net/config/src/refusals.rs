@@ -154,7 +154,11 @@ pub(super) fn check_spelling(
     let is_own = |shared| match shared {
         Nobody => !key.starts_with("confluent.") && !key.starts_with("kafka.rest."),
         PlugIns => !PLUG_INS.iter().any(|it| key.starts_with(it)),
-        Clients => key.starts_with("list") || key.contains(".plain.") || has_users(value),
+        Clients => {
+            key.starts_with("list")
+                || key.contains(".plain.")
+                || has_users(value) && !key.starts_with("client.")
+        }
     };
     let mut restrictions = RESTRICTIONS
         .iter()

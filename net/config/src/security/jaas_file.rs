@@ -67,7 +67,7 @@ impl JaasFile {
         let listeners = security.listeners().iter();
         let inheriting = listeners.filter(|it| !has_own_users(security, &it.name));
         let mut own = inheriting.map(|it| format!("{}.{SECTION}", it.name.to_ascii_lowercase()));
-        own.find(|it| sections.contains_key(it))
+        own.find(|it| sections.get(it).is_some_and(|it| define_users(it)))
             .map_or(Ok(()), |it| {
                 Err(self.error(format!(
                     "{KEY} would apply in place of its section {it}; remove one of them"
@@ -104,10 +104,14 @@ impl JaasFile {
             let own = format!("{}.{SECTION}", listener.to_ascii_lowercase());
             let is_slip =
                 |it: &str| strsim::levenshtein(&it.to_lowercase(), &own.to_lowercase()) <= 2;
+            let names_it = |it: &str| {
+                it.split('.').any(|it| it.eq_ignore_ascii_case(&listener))
+                    && define_users(&sections[it])
+            };
             let mut unknown = sections
                 .keys()
                 .filter(|it| !known.contains(it) && *it != SECTION);
-            let stray = unknown.find(|it| it.ends_with(&suffix) || is_slip(it));
+            let stray = unknown.find(|it| it.ends_with(&suffix) || is_slip(it) || names_it(it));
             if let Some(stray) = stray.filter(|_| !sections.contains_key(&own)) {
                 let why =
                     format!("its section {stray} names no listener; remove it, or call it {own}");
@@ -143,6 +147,9 @@ impl JaasFile {
                 value: Secret::new(line),
             };
             security.insert(name, entry);
+            if mechanism == Mechanism::Plain && !sections.contains_key(&own) {
+                security.with_general_users.push(listener);
+            }
         }
         Ok(())
     }
@@ -183,6 +190,10 @@ fn mechanism_prefix(listener: &str, mechanism: Mechanism) -> String {
     )
 }
 
+fn define_users(section: &[jaas::Entry]) -> bool {
+    section.iter().any(|it| !plain::Users::of(it).is_empty())
+}
+
 /// Returns whether a JAAS line defines users, or is malformed and seems meant to.
 pub(crate) fn has_users(line: &str) -> bool {
     match jaas::parse(line) {
@@ -191,18 +202,17 @@ pub(crate) fn has_users(line: &str) -> bool {
     }
 }
 
-/// Returns whether a setting with a listener's prefix names its users. The entries that a JAAS file
-/// has supplied may be from the general section, and are the only ones named like their key.
+/// Returns whether a listener's users are from a setting or a section that names it.
 pub(super) fn has_own_users(security: &Security, listener: &str) -> bool {
     let prefixes = [
         mechanism_prefix(listener, Mechanism::Plain),
         listener_prefix(listener),
     ];
-    prefixes.into_iter().map(|it| it + KEY).any(|key| {
-        security.entries().get(&key).is_some_and(|it| {
-            has_users(it.value.expose()) && (it.location != Location::Environment || it.name != key)
-        })
-    })
+    let mut entries = prefixes
+        .into_iter()
+        .filter_map(|it| security.entries().get(&(it + KEY)));
+    entries.any(|it| has_users(it.value.expose()))
+        && !security.with_general_users.iter().any(|it| it == listener)
 }
 
 /// SCRAM is left out, because its entry has no options that a server uses.

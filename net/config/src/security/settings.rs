@@ -49,6 +49,8 @@ pub struct Security {
     ignored: Vec<Ignored>,
     /// The settings that restrict client certificates on a listener that the node does not have.
     pub(super) strays: Vec<(String, Entry)>,
+    /// The listeners whose users are from the general section of a JAAS file.
+    pub(super) with_general_users: Vec<String>,
 }
 
 pub(crate) fn listener_prefix(name: &str) -> String {

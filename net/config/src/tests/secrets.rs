@@ -143,7 +143,15 @@ fn a_jaas_file_supplies_the_users_that_no_setting_does() {
             .unwrap_err()
             .contains("remove one of them")
     );
+    assert!(load(&own, &format!("listener.name.x.plain.{setting}")).is_ok());
+    for prefix in ["x.plain", "service.scram-sha-512"] {
+        assert!(load(&general, &format!("listener.name.{prefix}.{setting}")).is_err());
+    }
     for (content, want) in [
+        (
+            &*own.replace("service.KafkaServer", "KafkaServer.service"),
+            "names no listener",
+        ),
         (
             &*own.replace(".KafkaServer", ".KafkaSever"),
             "names no listener",
