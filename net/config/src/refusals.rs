@@ -151,13 +151,12 @@ pub(super) fn check_spelling(
     value: &str,
 ) -> Result<(), NodeConfigError> {
     // A slip in the prefix keeps these from being recognized as security settings.
+    let is_of_tool = location == Location::Environment && key.starts_with("client.");
     let is_own = |shared| match shared {
         Nobody => !key.starts_with("confluent.") && !key.starts_with("kafka.rest."),
         PlugIns => !PLUG_INS.iter().any(|it| key.starts_with(it)),
         Clients => {
-            key.starts_with("list")
-                || key.contains(".plain.")
-                || has_users(value) && !key.starts_with("client.")
+            key.starts_with("list") || key.contains(".plain.") || has_users(value) && !is_of_tool
         }
     };
     let mut restrictions = RESTRICTIONS

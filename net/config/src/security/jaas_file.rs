@@ -105,7 +105,9 @@ impl JaasFile {
             let is_slip =
                 |it: &str| strsim::levenshtein(&it.to_lowercase(), &own.to_lowercase()) <= 2;
             let names_it = |it: &str| {
-                it.split('.').any(|it| it.eq_ignore_ascii_case(&listener))
+                let name = it.to_lowercase();
+                name.contains(&listener.to_lowercase())
+                    && name.contains("server")
                     && define_users(&sections[it])
             };
             let mut unknown = sections
@@ -191,7 +193,9 @@ fn mechanism_prefix(listener: &str, mechanism: Mechanism) -> String {
 }
 
 fn define_users(section: &[jaas::Entry]) -> bool {
-    section.iter().any(|it| !plain::Users::of(it).is_empty())
+    section
+        .iter()
+        .any(|it| it.class == Mechanism::Plain.login_module() && !plain::Users::of(it).is_empty())
 }
 
 /// Returns whether a JAAS line defines users, or is malformed and seems meant to.

@@ -57,7 +57,7 @@ impl Security {
             let value = unquoted(entry.value.expose().trim());
             let gap = match row.key.name {
                 CLIENT_AUTH if value.eq_ignore_ascii_case("required") && prefix != "admin." => self.certificate_gap(prefix),
-                "sasl.jaas.config" if prefix.contains(".scram.sha.") && has_users(value) && value.contains("PlainLoginModule") => {
+                "sasl.jaas.config" if (prefix.contains(".scram.sha.") || prefix.ends_with(".oauthbearer.")) && has_users(value) && value.contains("PlainLoginModule") => {
                     Some("these users are for PLAIN, so the key needs `plain` as its mechanism".to_owned())
                 }
                 MECHANISMS if !value.is_empty() && !self.authenticates() => {

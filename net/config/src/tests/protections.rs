@@ -73,6 +73,7 @@ fn a_refusal_that_is_not_enforced_stops_the_start_unless_it_refuses_nothing() {
         ("ssl.client.auth", "required", "none"),
         ("listener.name.ssl.client.auth", "required", "none"),
         ("kafka.ssl.client.auth", "required", "none"),
+        ("client.sasl.jaas.config", "a.B required user_a=b;", ""),
         ("lisener.name.a.plain.sasl.jaas.config", "x", ""),
         (
             "listeners.name.a.ssl.principal.mapping.rules",

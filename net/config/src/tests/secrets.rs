@@ -144,12 +144,12 @@ fn a_jaas_file_supplies_the_users_that_no_setting_does() {
             .contains("remove one of them")
     );
     assert!(load(&own, &format!("listener.name.x.plain.{setting}")).is_ok());
-    for prefix in ["x.plain", "service.scram-sha-512"] {
+    for prefix in ["x.plain", "service.scram-sha-512", "service.oauthbearer"] {
         assert!(load(&general, &format!("listener.name.{prefix}.{setting}")).is_err());
     }
     for (content, want) in [
         (
-            &*own.replace("service.KafkaServer", "KafkaServer.service"),
+            &*own.replace("service.KafkaServer", "KafkaServer_service"),
             "names no listener",
         ),
         (
