@@ -105,10 +105,10 @@ impl JaasFile {
             let is_slip =
                 |it: &str| strsim::levenshtein(&it.to_lowercase(), &own.to_lowercase()) <= 2;
             let names_it = |it: &str| {
-                let name = it.to_lowercase();
-                name.contains(&listener.to_lowercase())
-                    && name.contains("server")
-                    && define_users(&sections[it])
+                let (name, listener) = (it.to_lowercase(), listener.to_lowercase());
+                let is_meant = name.split('.').any(|it| it == listener)
+                    || name.contains(&listener) && name.contains("server");
+                is_meant && it != "Client" && define_users(&sections[it])
             };
             let mut unknown = sections
                 .keys()

@@ -60,6 +60,7 @@ impl Security {
                 "sasl.jaas.config" if (prefix.contains(".scram.sha.") || prefix.ends_with(".oauthbearer.")) && has_users(value) && value.contains("PlainLoginModule") => {
                     Some("these users are for PLAIN, so the key needs `plain` as its mechanism".to_owned())
                 }
+                MAPPING_RULES if restricts(name, value) => self.rules_gap(prefix),
                 MECHANISMS if !value.is_empty() && !self.authenticates() => {
                     self.undecided_listeners().next().map(|it| {
                         format!(
@@ -146,6 +147,18 @@ impl Security {
                 (keys.iter()).any(|key| self.has_own(&it.name, key) || has_general(key));
             is_wider && !has_decided && named.is_none_or(|one| one.name == it.name)
         })
+    }
+
+    /// Describes the clients that escape mapping rules, because nothing asks them for a certificate.
+    fn rules_gap(&self, prefix: &str) -> Option<String> {
+        let mut open = self
+            .undecided_listeners()
+            .filter(|it| it.protocol == Protocol::Ssl);
+        let open = open.find(|it| prefix.is_empty() || prefix == listener_prefix(&it.name))?;
+        Some(format!(
+            "the listener {} asks for no certificate; set {CLIENT_AUTH} to required or none",
+            open.name
+        ))
     }
 
     /// Describes the clients that escape `ssl.client.auth=required` with this prefix.

@@ -134,6 +134,12 @@ fn required_certificates_reach_every_tls_listener_that_has_no_setting_of_its_own
              listener.name.sl.ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/",
             false,
         ),
+        (
+            "SSL://:1",
+            "ssl.principal.mapping.rules=RULE:^CN=(a)$/$1/",
+            false,
+        ),
+        ("SSL://:1", "ssl.principal.mapping.rules=DEFAULT", true),
         ("SSL://:1", "sasl.enabled.mechanisms=PLAIN", false),
         (
             "SSL://:1",

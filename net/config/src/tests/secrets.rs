@@ -144,6 +144,10 @@ fn a_jaas_file_supplies_the_users_that_no_setting_does() {
             .contains("remove one of them")
     );
     assert!(load(&own, &format!("listener.name.x.plain.{setting}")).is_ok());
+    for name in ["KafkaServer.service", "service", "service.KafkaClient"] {
+        let error = load(&own.replace("service.KafkaServer", name), "").unwrap_err();
+        assert!(error.contains("names no listener"), "{error}");
+    }
     for prefix in ["x.plain", "service.scram-sha-512", "service.oauthbearer"] {
         assert!(load(&general, &format!("listener.name.{prefix}.{setting}")).is_err());
     }
@@ -361,7 +365,11 @@ fn mapping_rules_in_a_variable_have_the_escapes_of_a_properties_file() {
         ("RIVERRUN_SSL_PRINCIPAL_MAPPING_RULES", r"([a-z]+)\\,.*"),
     ] {
         let rules = format!("RULE:CN={pattern}/$1/,DEFAULT");
-        let (config, _) = properties("listeners=SSL://:1", &[(name, &rules)]).unwrap();
+        let (config, _) = properties(
+            "listeners=SSL://:1\nssl.client.auth=required",
+            &[(name, &rules)],
+        )
+        .unwrap();
         let rules = config.security.listener("SSL").mapping_rules().unwrap();
         assert_eq!(rules.apply(r"CN=bob\,b").unwrap(), "bob", "{pattern}");
     }
