@@ -46,7 +46,6 @@ families! {
     JOURNAL_STALLS = "riverrun_journal_stalls_total", Counter, ["shard", "directory"], "keeps increasing";
     /// Time that journal rounds waited for more appends or for the limit on syncs.
     JOURNAL_LINGER = "riverrun_journal_linger_seconds_total", Counter, ["shard", "directory"], "";
-    /// 1 while the host is pausing the machine and shards therefore wake less often, otherwise 0.
     /// Stated or found limit on syncs, which the directory's shards share, or 0 for none.
     DISK_SYNC_LIMIT = "riverrun_disk_limit_syncs_per_second", Gauge, ["shard", "directory"], "";
     /// Stated or found limit on all operations, which the directory's shards share, or 0 for none.
