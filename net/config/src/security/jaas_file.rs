@@ -104,16 +104,14 @@ impl JaasFile {
             let own = format!("{}.{SECTION}", listener.to_ascii_lowercase());
             let is_slip =
                 |it: &str| strsim::levenshtein(&it.to_lowercase(), &own.to_lowercase()) <= 2;
-            let names_it = |it: &str| {
-                let (name, listener) = (it.to_lowercase(), listener.to_lowercase());
-                let is_meant = name.split('.').any(|it| it == listener)
-                    || name.contains(&listener) && name.contains("server");
-                is_meant && it != "Client" && define_users(&sections[it])
-            };
             let mut unknown = sections
                 .keys()
                 .filter(|it| !known.contains(it) && *it != SECTION);
-            let stray = unknown.find(|it| it.ends_with(&suffix) || is_slip(it) || names_it(it));
+            let stray = unknown.find(|it| {
+                it.ends_with(&suffix)
+                    || is_slip(it)
+                    || is_named_after(it, &listener) && define_users(&sections[*it])
+            });
             if let Some(stray) = stray.filter(|_| !sections.contains_key(&own)) {
                 let why =
                     format!("its section {stray} names no listener; remove it, or call it {own}");
@@ -190,6 +188,13 @@ fn mechanism_prefix(listener: &str, mechanism: Mechanism) -> String {
         listener_prefix(listener),
         normalized(mechanism.name())
     )
+}
+
+/// Returns whether a section seems meant for a listener. `Client` is the one for ZooKeeper.
+fn is_named_after(section: &str, listener: &str) -> bool {
+    let (name, listener) = (section.to_lowercase(), listener.to_lowercase());
+    let has_part = section != "Client" && name.split('.').any(|it| it == listener);
+    has_part || name.contains(&listener) && name.contains("server")
 }
 
 fn define_users(section: &[jaas::Entry]) -> bool {
