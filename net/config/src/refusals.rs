@@ -46,7 +46,7 @@ const KAFKAS_UNITS: [&str; 2] = ["log.retention.hours", "log.retention.minutes"]
 /// The other names that ask to keep data, besides the keys that the cluster stores.
 const OTHER_KEEPING: [&str; 2] = ["log.retention.days", "default.replication.factor"];
 
-/// Who besides a broker's listeners has a setting.
+/// The other software in a Kafka set-up that can have a setting of the same name.
 #[derive(Clone, Copy)]
 enum SharedWith {
     Nobody,
