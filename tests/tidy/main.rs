@@ -419,4 +419,5 @@ fn the_release_profile_optimizes_every_crate() {
     assert_eq!(release.len(), 1, "the profile has an exception");
     let is_optimized = |line| matches!(line, "opt-level = 2" | "opt-level = 3");
     assert!(release[0].lines().any(is_optimized));
+    assert!(release[0].lines().any(|line| line == "lto = \"thin\""));
 }

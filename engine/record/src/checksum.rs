@@ -4,6 +4,8 @@
 //! `crc(a) * x^(8 * len(b)) + crc(b)`. `crc32c::crc32c_combine` recomputes the power on every call,
 //! which is slower than checksumming 100 KiB. This module looks it up in a table.
 
+#![expect(clippy::indexing_slicing, reason = "each index is masked or counted")]
+
 use crate::header::CRC_COVER_START;
 use crate::view::Batch;
 
@@ -11,17 +13,36 @@ use crate::view::Batch;
 const POLYNOMIAL: u32 = 0x82F6_3B78;
 
 /// Below this size, checksumming the bytes is faster than combining CRCs.
-pub(crate) const COMBINED_SIZE_MIN: usize = 8 * 1024;
+pub(crate) const COMBINED_SIZE_MIN: usize = 384;
 
-/// `x^(8 * 2^n)` at index `n`.
-const POWERS: [u32; usize::BITS as usize] = {
-    let mut powers = [0; _];
-    let (mut rest, mut power) = (powers.as_mut_slice(), 1 << (31 - 8));
-    while let [first, others @ ..] = rest {
-        *first = power;
-        (rest, power) = (others, multiply(power, power));
+/// The polynomial 1.
+const ONE: u32 = 1 << 31;
+
+/// The polynomial of each lowest byte, times `x^8`.
+static REDUCED: [u32; 256] = {
+    let (mut table, mut index) = ([0; _], 0_u32);
+    while index < 8 * 256 {
+        let entry = &mut table[index as usize / 8];
+        let value = if index % 8 == 0 { index / 8 } else { *entry };
+        *entry = (value >> 1) ^ (POLYNOMIAL & (value & 1).wrapping_neg());
+        index += 1;
     }
-    powers
+    table
+};
+
+/// `x^(8 * digit * 256^place)` at `[place][digit]`.
+static POWERS: [[u32; 256]; size_of::<usize>()] = {
+    let (mut table, mut factor, mut place) = ([[ONE; _]; _], ONE >> 8, 0);
+    while place < size_of::<usize>() {
+        let mut digit = 1;
+        while digit < 256 {
+            table[place][digit] = multiply(table[place][digit - 1], factor);
+            digit += 1;
+        }
+        factor = multiply(table[place][255], factor);
+        place += 1;
+    }
+    table
 };
 
 /// Extends a CRC-32C over one whole batch. The batch's own CRC must already have been verified.
@@ -40,20 +61,44 @@ pub fn crc_append_batch(crc: u32, bytes: &[u8]) -> u32 {
 
 /// Returns the CRC of the concatenation of two byte strings, given the CRC of each.
 pub fn combine(first: u32, second: u32, second_size: usize) -> u32 {
-    let powers = POWERS.iter().enumerate();
-    let factors = powers.filter(|(bit, _)| (second_size >> bit) & 1 == 1);
-    factors.fold(first, |crc, (_, &power)| multiply(crc, power)) ^ second
+    let (mut shifted, mut rest) = (first, second_size);
+    for powers in &POWERS {
+        if rest == 0 {
+            break;
+        }
+        shifted = multiply(shifted, powers[rest & 0xff]);
+        rest >>= 8;
+    }
+    shifted ^ second
 }
 
-/// Multiplies modulo [`POLYNOMIAL`] by Horner's method, starting at the highest power of `left`.
+/// Multiplies modulo [`POLYNOMIAL`].
+///
+/// An integer product of every fourth bit has sums of at most eight, so no carry reaches the next
+/// bit that is kept. Sixteen such products make a carry-less one.
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the product has two halves"
+)]
 const fn multiply(left: u32, right: u32) -> u32 {
-    let (mut product, mut bit) = (0_u32, 0);
-    while bit < u32::BITS {
-        let times_x = (product >> 1) ^ (POLYNOMIAL & (product & 1).wrapping_neg());
-        product = times_x ^ (right & ((left >> bit) & 1).wrapping_neg());
-        bit += 1;
+    const BITS: u64 = 0x1111_1111_1111_1111;
+    let (mut product, mut place) = (0, 0);
+    while place < 4 {
+        let (mut sum, mut own) = (0, 0);
+        while own < 4 {
+            let other = (place + 4 - own) % 4;
+            sum ^= (left as u64 & BITS << own).wrapping_mul(right as u64 & BITS << other);
+            own += 1;
+        }
+        product |= sum & BITS << place;
+        place += 1;
     }
-    product
+    let (mut excess, mut bytes) = ((product << 1) as u32, 0);
+    while bytes < 4 {
+        excess = REDUCED[excess as usize & 0xff] ^ (excess >> 8);
+        bytes += 1;
+    }
+    (product >> 31) as u32 ^ excess
 }
 
 #[cfg(test)]

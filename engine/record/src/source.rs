@@ -4,6 +4,12 @@
 //! [`StreamSource`] buffers one window of decompressed bytes and skips over field contents, so a
 //! body can be validated without holding all of it in memory.
 
+#![expect(
+    clippy::inline_always,
+    reason = "a call would cost as much as the field"
+)]
+
+use std::cell::Cell;
 use std::io::Read;
 
 use types::ByteCount;
@@ -12,8 +18,13 @@ use crate::compression::Decoder;
 use crate::error::RecordFault;
 use crate::varint::{VARINT_SIZE_MAX, VARLONG_SIZE_MAX, unzigzag, unzigzag_32};
 
-/// The size of the buffer for decompressed data, in bytes.
-const WINDOW_SIZE: usize = 32 << 10;
+/// The size of the buffer for decompressed data, which is that of an lz4 block from most clients.
+const WINDOW_SIZE: usize = 64 << 10;
+
+thread_local! {
+    /// The buffer of the thread's last stream.
+    static SPARE_WINDOW: Cell<Option<Box<[u8]>>> = const { Cell::new(None) };
+}
 
 /// The bytes of a batch's body, read one record at a time.
 ///
@@ -123,7 +134,7 @@ impl<'a> Source for SliceSource<'a> {
     type Slice = &'a [u8];
     type Error = RecordFault;
 
-    #[inline]
+    #[inline(always)]
     fn short_record(&mut self) -> Option<Fields> {
         let (fields, rest_of_body) = read_short(self.rest_of_body)?;
         self.rest_of_body = rest_of_body;
@@ -207,7 +218,7 @@ impl<'a> StreamSource<'a> {
     pub(crate) fn new(decoder: Decoder<'a>, max: ByteCount) -> Self {
         Self {
             decoder,
-            window: vec![0; WINDOW_SIZE].into_boxed_slice(),
+            window: (SPARE_WINDOW.take()).unwrap_or_else(|| vec![0; WINDOW_SIZE].into()),
             start: 0,
             end: 0,
             budget: max.0,
@@ -245,12 +256,27 @@ impl<'a> StreamSource<'a> {
     }
 }
 
+impl Drop for StreamSource<'_> {
+    fn drop(&mut self) {
+        SPARE_WINDOW.set(Some(std::mem::take(&mut self.window)));
+    }
+}
+
 impl Source for StreamSource<'_> {
     type Slice = ();
     type Error = StreamFault;
 
+    #[inline(always)]
     fn short_record(&mut self) -> Option<Fields> {
-        None
+        let unread = self.window.get(self.start..self.end)?;
+        let (fields, rest) = read_short(unread)?;
+        // With its length, the record may be just above the limit. The general parser decides that.
+        let size = unread.len() - rest.len();
+        if ByteCount::from(size).0 > self.record_size_max.into() {
+            return None;
+        }
+        self.start += size;
+        Some(fields)
     }
 
     fn open_record(&mut self) -> Result<(), StreamFault> {
@@ -324,14 +350,10 @@ pub(crate) struct Fields {
 /// than two bytes, which allows values of up to 8 KiB and batches of up to 8,192 records within
 /// eight seconds. Any other record, including a malformed one, returns `None` and is left to
 /// `grammar.rs`. The two parsers must agree.
-///
-/// It takes about 8 ns per record, against 12 ns for the general parser (benchmark `record_check`,
-/// 100-byte records, one core of an EPYC VM). Parsing 64 records of 1 KiB takes a fifth as long as
-/// their CRC.
-#[inline]
+#[inline(always)]
 pub(crate) fn read_short(body: &[u8]) -> Option<(Fields, &[u8])> {
     let (length, rest) = short_varint(body)?;
-    let (record, after) = rest.split_at_checked(usize::try_from(length).ok()?)?;
+    let (record, after) = rest.split_at_checked(length_of(length)?)?;
     let (_attributes, rest) = record.split_first()?;
     let (timestamp_delta, rest) = short_varint(rest)?;
     let (offset_delta, rest) = short_varint(rest)?;
@@ -340,30 +362,38 @@ pub(crate) fn read_short(body: &[u8]) -> Option<(Fields, &[u8])> {
     let (value_length, rest) = short_varint(rest)?;
     let header_count = skip_nullable(value_length, rest)?;
     let fields = Fields {
-        timestamp_delta: timestamp_delta.into(),
-        offset_delta,
-        has_key: key_length >= 0,
+        timestamp_delta: unzigzag_32(timestamp_delta).into(),
+        offset_delta: unzigzag_32(offset_delta),
+        has_key: key_length != NULL,
     };
     (header_count == [0]).then_some((fields, after))
 }
 
-/// Reads a varint of one or two bytes.
-#[inline]
-fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
-    let (zigzag, rest) = match bytes {
-        [first, rest @ ..] if *first < 0x80 => (i32::from(*first), rest),
+/// The zigzag encoding of -1.
+const NULL: u32 = 1;
+
+/// Reads a varint of one or two bytes, and leaves it in zigzag encoding.
+#[inline(always)]
+fn short_varint(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    match bytes {
+        [first, rest @ ..] if *first < 0x80 => Some((u32::from(*first), rest)),
         [first, second, rest @ ..] if *second < 0x80 => {
-            (i32::from(*first & 0x7f) | i32::from(*second) << 7, rest)
+            Some((u32::from(*first & 0x7f) | u32::from(*second) << 7, rest))
         }
-        _ => return None,
-    };
-    Some(((zigzag >> 1) ^ -(zigzag & 1), rest))
+        _ => None,
+    }
 }
 
-#[inline]
-fn skip_nullable(length: i32, bytes: &[u8]) -> Option<&[u8]> {
+/// Decodes a length, which must not be negative.
+#[inline(always)]
+fn length_of(zigzag: u32) -> Option<usize> {
+    (zigzag & 1 == 0).then_some(zigzag as usize >> 1)
+}
+
+#[inline(always)]
+fn skip_nullable(length: u32, bytes: &[u8]) -> Option<&[u8]> {
     match length {
-        -1 => Some(bytes),
-        length => bytes.get(usize::try_from(length).ok()?..),
+        NULL => Some(bytes),
+        length => bytes.get(length_of(length)?..),
     }
 }

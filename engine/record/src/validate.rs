@@ -8,8 +8,8 @@
 //! 4. For every record: its size if it is compressed, syntax, offset deltas 0, 1, 2, ..., a key if
 //!    the topic is compacted, and the timestamp.
 //!
-//! A small compressed body is decompressed into a buffer that the thread reuses, and any other is
-//! streamed through a fixed buffer. Every record is checked, with no allocation per record.
+//! A compressed body is streamed through a buffer that the thread reuses, and a small one in zstd is
+//! decompressed in one call. Every record is checked, with no allocation per record.
 //!
 //! Storage checks producer sequence numbers. The Produce handler checks whether the client may
 //! write, and rejects zstd in old request versions.
@@ -123,7 +123,7 @@ pub fn validate_produced_within<'a>(
     Ok(CheckedBatch::new(batch, record_count, largest))
 }
 
-/// Accepts a valid body of one compressed block. Any other body is left to [`check_streamed`], so
+/// Accepts a valid body of one zstd block. Any other body is left to [`check_streamed`], so
 /// every error comes from there.
 fn check_one_block(
     batch: &Batch<'_>,
@@ -317,12 +317,11 @@ mod tests {
             #[test]
             fn one_block_is_accepted_exactly_if_it_is_accepted_when_streamed(
                 records in vec((0..20_000_i64, 0..200_usize, any::<bool>(), any::<bool>()), 1..6),
-                codec in select(&[Compression::Lz4, Compression::Zstd]),
                 keys in select(&[Keys::Optional, Keys::Optional, Keys::Required]),
                 damage in vec((any::<Index>(), any::<u8>()), 0..3),
                 max in (0..4_000_u64).prop_map(ByteCount),
             ) {
-                let plain = build(&records);
+                let (codec, plain) = (Compression::Zstd, build(&records));
                 let plain = Batch::parse(&plain).unwrap();
                 let mut body = plain.body().to_vec();
                 for (index, byte) in damage {

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::io::{self, Read};
 
 use flate2::bufread::GzDecoder;
-use lz4_flex::frame::FrameDecoder;
 use thiserror::Error;
 use types::ByteCount;
 use types::limits::FRAME_SIZE_MAX;
 
 use crate::codec::{Compression, UnknownCodec};
-use crate::compression::snappy::{BlockReader, invalid_data};
+use crate::compression::blocks::{BlockReader, invalid_data};
+use crate::compression::{lz4, snappy};
 use crate::view::Batch;
 
 /// The maximum decompressed size of a batch's body during validation.
@@ -26,6 +26,11 @@ pub const DECOMPRESSED_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 /// the output size.
 pub const ZSTD_WINDOW_SIZE_MAX: usize = 1 << ZSTD_WINDOW_LOG_MAX;
 pub(super) const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+
+pub(super) const ZSTD_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
+
+/// The bit of a zstd frame header that leaves out the window descriptor.
+pub(super) const ZSTD_SINGLE_SEGMENT: u8 = 0b0010_0000;
 
 /// Output is read in steps of this size, so memory use tracks the actual output.
 const READ_STEP: usize = 64 << 10;
@@ -80,8 +85,8 @@ fn read_bounded(mut decoder: Decoder<'_>, max: ByteCount) -> Result<Vec<u8>, Dec
 /// A streaming decoder for a compressed body.
 pub(crate) enum Decoder<'a> {
     Gzip(Box<GzipReader<'a>>),
-    Snappy(BlockReader<'a>),
-    Lz4(Box<FrameDecoder<&'a [u8]>>),
+    Snappy(BlockReader<snappy::Body<'a>>),
+    Lz4(BlockReader<lz4::Frame<'a>>),
     Zstd(zstd::Decoder<'static, &'a [u8]>),
 }
 
@@ -99,10 +104,12 @@ impl<'a> Decoder<'a> {
         let decoder = match compression {
             Compression::None => return Ok(None),
             Compression::Gzip => Self::Gzip(Box::new(GzipReader::new(body))),
-            Compression::Snappy => Self::Snappy(BlockReader::new(body, max.as_usize())),
+            Compression::Snappy => {
+                Self::Snappy(BlockReader::new(snappy::Body::new(body, max.as_usize())))
+            }
             Compression::Lz4 => {
-                let frame = lz4_frame(body).map_err(DecompressError::Corrupt)?;
-                Self::Lz4(Box::new(FrameDecoder::new(frame)))
+                let frame = lz4::Frame::new(body).map_err(DecompressError::Corrupt)?;
+                Self::Lz4(BlockReader::new(frame))
             }
             Compression::Zstd => {
                 let declared = zstd::zstd_safe::get_frame_content_size(body);
@@ -116,10 +123,24 @@ impl<'a> Decoder<'a> {
     }
 
     fn open_zstd(body: &'a [u8]) -> io::Result<Self> {
+        // The library skips its own check for a frame that fits into one read. Clients do not.
+        let mut rest = body;
+        while let Ok(size) = zstd::zstd_safe::find_frame_compressed_size(rest) {
+            if has_large_zstd_window(rest) {
+                return Err(invalid_data("zstd window exceeds 128 MiB"));
+            }
+            rest = rest.split_at(size).1;
+        }
         let mut decoder = zstd::Decoder::with_buffer(body)?;
         decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
         Ok(Self::Zstd(decoder))
     }
+}
+
+/// Reads the window descriptor of a frame. See RFC 8878, section 3.1.1.1.2.
+fn has_large_zstd_window(frame: &[u8]) -> bool {
+    matches!(frame.strip_prefix(&ZSTD_MAGIC), Some(&[descriptor, window, ..])
+        if descriptor & ZSTD_SINGLE_SEGMENT == 0 && u32::from(window) > (ZSTD_WINDOW_LOG_MAX - 10) << 3)
 }
 
 impl Read for Decoder<'_> {
@@ -170,47 +191,4 @@ impl Read for GzipReader<'_> {
         }
         Ok(0)
     }
-}
-
-pub(super) const LZ4_MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
-
-/// The LZ4 flag bits for format version, block independence and dictionary ID.
-const LZ4_KIND_MASK: u8 = 0b1110_0001;
-pub(super) const LZ4_KIND: u8 = 0b0110_0000;
-
-pub(super) const LZ4_BLOCK_CHECKSUM: u8 = 0b0001_0000;
-pub(super) const LZ4_CONTENT_SIZE: u8 = 0b0000_1000;
-pub(super) const LZ4_CONTENT_CHECKSUM: u8 = 0b0000_0100;
-
-/// Masks out the highest bit of an LZ4 block size, which marks an uncompressed block.
-pub(super) const LZ4_BLOCK_SIZE_MASK: u32 = !(1 << 31);
-
-/// Returns the LZ4 frame at the start of `body`, from its magic number to its end mark or checksum.
-///
-/// Trailing bytes are ignored, as in Kafka. The frame is delimited here because the decoder would
-/// accept a missing end mark and would treat trailing bytes as another frame.
-///
-/// Fails with `InvalidData` unless the frame is complete and Kafka's Java clients can read it:
-/// format version 1, independent blocks, no dictionary. See `lz4_Frame_format.md` in the lz4
-/// project.
-fn lz4_frame(body: &[u8]) -> io::Result<&[u8]> {
-    let flags = match body.split_first_chunk() {
-        Some((&LZ4_MAGIC, [flags, ..])) if flags & LZ4_KIND_MASK == LZ4_KIND => *flags,
-        _ => return Err(invalid_data("not an lz4 frame of independent blocks")),
-    };
-    let size_if = |flag, size| if flags & flag == 0 { 0 } else { size };
-    // The three bytes are the flags, the block size descriptor and the header checksum.
-    let mut end = LZ4_MAGIC.len() + 3 + size_if(LZ4_CONTENT_SIZE, 8);
-    loop {
-        let block = body.get(end..).and_then(<[u8]>::first_chunk);
-        let block = block.ok_or_else(|| invalid_data("lz4 frame is truncated"))?;
-        let block_size = u32::from_le_bytes(*block) & LZ4_BLOCK_SIZE_MASK;
-        end += size_of_val(block);
-        if block_size == 0 {
-            break;
-        }
-        end += usize::try_from(block_size).map_err(invalid_data)? + size_if(LZ4_BLOCK_CHECKSUM, 4);
-    }
-    let frame = body.get(..end + size_if(LZ4_CONTENT_CHECKSUM, 4));
-    frame.ok_or_else(|| invalid_data("lz4 frame is truncated"))
 }

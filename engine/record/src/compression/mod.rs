@@ -12,8 +12,10 @@
 //! [`DECOMPRESSED_SIZE_MAX`] bytes and buffer only one window or block, unless the caller needs the
 //! whole body and uses [`decompress`].
 
+mod blocks;
 mod decode;
 mod encode;
+mod lz4;
 mod one_block;
 mod snappy;
 

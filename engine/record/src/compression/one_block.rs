@@ -1,4 +1,4 @@
-//! Decompresses an lz4 or zstd body of one block in one call, with state that the thread keeps.
+//! Decompresses a zstd body of one block in one call, with state that the thread keeps.
 //!
 //! Setting up a streaming decoder costs several times as much as decompressing a small body. This
 //! path never rejects a body. It declines whatever the streaming decoder might treat differently,
@@ -6,14 +6,10 @@
 
 use std::cell::RefCell;
 
-use twox_hash::XxHash32;
 use types::ByteCount;
 use zstd::zstd_safe::DCtx;
 
-use super::decode::{
-    LZ4_BLOCK_CHECKSUM, LZ4_BLOCK_SIZE_MASK, LZ4_CONTENT_CHECKSUM, LZ4_CONTENT_SIZE, LZ4_KIND,
-    LZ4_MAGIC, ZSTD_WINDOW_LOG_MAX,
-};
+use super::decode::{ZSTD_MAGIC, ZSTD_SINGLE_SEGMENT, ZSTD_WINDOW_LOG_MAX};
 use crate::codec::Compression;
 
 /// The size of the output buffer, which is that of the largest zstd block.
@@ -44,12 +40,11 @@ pub(crate) fn with_one_block<T>(
     max: ByteCount,
     read: impl FnOnce(&[u8]) -> Option<T>,
 ) -> Option<T> {
+    if compression != Compression::Zstd {
+        return None;
+    }
     SCRATCH.with_borrow_mut(|scratch| {
-        let decompressed = match compression {
-            Compression::Lz4 => scratch.lz4(body)?,
-            Compression::Zstd => scratch.zstd(body)?,
-            Compression::None | Compression::Gzip | Compression::Snappy => return None,
-        };
+        let decompressed = scratch.zstd(body)?;
         if ByteCount::of(decompressed) > max {
             return None;
         }
@@ -58,45 +53,6 @@ pub(crate) fn with_one_block<T>(
 }
 
 impl Scratch {
-    /// See `lz4_Frame_format.md` in the lz4 project.
-    fn lz4<'a>(&'a mut self, body: &'a [u8]) -> Option<&'a [u8]> {
-        const OPTIONS: u8 = LZ4_BLOCK_CHECKSUM | LZ4_CONTENT_SIZE | LZ4_CONTENT_CHECKSUM;
-        let mut rest = body.strip_prefix(&LZ4_MAGIC)?;
-        let &[flags, size_code] = rest.first_chunk()?;
-        let block_size_max: usize = match (flags & !OPTIONS, size_code) {
-            (LZ4_KIND, 0x40 | 0x50 | 0x60 | 0x70) => 1 << (8 + 2 * (size_code >> 4)),
-            _ => return None,
-        };
-        let size_if = |flag, size| if flags & flag == 0 { 0 } else { size };
-        let descriptor = rest.split_off(..2 + size_if(LZ4_CONTENT_SIZE, 8))?;
-        let descriptor_checksum = *rest.split_off_first()?;
-        let block_header = u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?);
-        let block = rest.split_off(..usize::try_from(block_header & LZ4_BLOCK_SIZE_MASK).ok()?)?;
-        let block_checksum = rest.split_off(..size_if(LZ4_BLOCK_CHECKSUM, 4))?;
-        let end_mark = rest.split_off(..4)?;
-        let content_checksum = rest.split_off(..size_if(LZ4_CONTENT_CHECKSUM, 4))?;
-        let [_, expected, ..] = lz4_checksum(descriptor);
-        if end_mark != [0; 4]
-            || descriptor_checksum != expected
-            || !(1..=block_size_max).contains(&block.len())
-            || !(block_checksum.is_empty() || block_checksum == lz4_checksum(block))
-        {
-            return None;
-        }
-        let content = if block_header & !LZ4_BLOCK_SIZE_MASK == 0 {
-            let output = prefix(&mut self.output, block_size_max)?;
-            let size = lz4_flex::block::decompress_into(block, output).ok()?;
-            output.get(..size)?
-        } else {
-            block
-        };
-        let content_size = descriptor.get(2..)?;
-        let is_valid = (content_size.is_empty()
-            || content_size == ByteCount::of(content).0.to_le_bytes())
-            && (content_checksum.is_empty() || content_checksum == lz4_checksum(content));
-        is_valid.then_some(content)
-    }
-
     fn zstd(&mut self, body: &[u8]) -> Option<&[u8]> {
         // Only the streaming decoder checks that blocks and matches stay within the window. They
         // do if the whole output does.
@@ -115,14 +71,7 @@ fn prefix(output: &mut Vec<u8>, size: usize) -> Option<&mut [u8]> {
     output.get_mut(..size.min(OUTPUT_SIZE_MAX))
 }
 
-fn lz4_checksum(bytes: &[u8]) -> [u8; 4] {
-    XxHash32::oneshot(0, bytes).to_le_bytes()
-}
-
-const ZSTD_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
-
 /// The bits of a zstd frame header descriptor. See RFC 8878, section 3.1.1.1.
-const ZSTD_SINGLE_SEGMENT: u8 = 0b0010_0000;
 const ZSTD_CHECKSUM: u8 = 0b0000_0100;
 const ZSTD_DICTIONARY: u8 = 0b0000_0011;
 
@@ -169,24 +118,23 @@ fn zstd_window_size(body: &[u8]) -> Option<usize> {
 mod tests {
     use std::io::{Read as _, Write as _};
 
-    use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
     use proptest::collection::vec;
     use proptest::prelude::*;
-    use proptest::sample::{Index, select};
+    use proptest::sample::Index;
 
     use super::*;
     use crate::compression::{DECOMPRESSED_SIZE_MAX, Decoder};
 
-    const CODECS: [Compression; 2] = [Compression::Lz4, Compression::Zstd];
-
-    fn one_block(codec: Compression, body: &[u8]) -> Option<Vec<u8>> {
-        with_one_block(codec, body, DECOMPRESSED_SIZE_MAX, |it| Some(it.to_vec()))
+    fn one_block(body: &[u8]) -> Option<Vec<u8>> {
+        with_one_block(Compression::Zstd, body, DECOMPRESSED_SIZE_MAX, |it| {
+            Some(it.to_vec())
+        })
     }
 
     /// Reads in the steps that validation uses, on which zstd's choice of a decoder depends.
-    fn streamed(codec: Compression, body: &[u8]) -> Option<Vec<u8>> {
-        let mut decoder = Decoder::new(codec, body, DECOMPRESSED_SIZE_MAX).ok()??;
-        let (mut output, mut window) = (Vec::new(), vec![0; 32 << 10]);
+    fn streamed(body: &[u8]) -> Option<Vec<u8>> {
+        let mut decoder = Decoder::new(Compression::Zstd, body, DECOMPRESSED_SIZE_MAX).ok()??;
+        let (mut output, mut window) = (Vec::new(), vec![0; 64 << 10]);
         loop {
             match decoder.read(&mut window).ok()? {
                 0 => return Some(output),
@@ -206,22 +154,9 @@ mod tests {
     }
 
     /// Compresses with the optional parts of the frame that the low four bits of `options` select.
-    fn compress(codec: Compression, content: &[u8], options: u8) -> Vec<u8> {
+    fn compress(content: &[u8], options: u8) -> Vec<u8> {
         let has = |bit: u8| options >> bit & 1 == 1;
         let size = has(0).then_some(ByteCount::of(content).0);
-        if codec == Compression::Lz4 {
-            let sizes = [BlockSize::Max64KB, BlockSize::Max256KB];
-            let frame = FrameInfo::new()
-                .content_size(size)
-                .content_checksum(has(1))
-                .block_checksums(has(2))
-                .block_size(sizes[usize::from(has(3))]);
-            let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
-            encoder.write_all(content).unwrap();
-            // Otherwise every frame of one block has its size.
-            encoder.flush().unwrap();
-            return encoder.finish().unwrap();
-        }
         let mut encoder = zstd::Encoder::new(Vec::new(), 1).unwrap();
         encoder.set_pledged_src_size(size).unwrap();
         encoder.include_checksum(has(1)).unwrap();
@@ -235,27 +170,30 @@ mod tests {
 
     #[test]
     fn small_bodies_are_decompressed_with_every_frame_option() {
-        for codec in CODECS {
-            for (options, size) in (0..16).flat_map(|it| [(it, 20), (it, 300), (it, 4000)]) {
-                let content = text(77, size);
-                let body = compress(codec, &content, options);
-                assert!(
-                    one_block(codec, &body) == Some(content),
-                    "{codec} {options}"
-                );
-            }
+        for (options, size) in (0..16).flat_map(|it| [(it, 20), (it, 300), (it, 4000)]) {
+            let content = text(77, size);
+            let body = compress(&content, options);
+            assert!(one_block(&body) == Some(content), "{options}");
         }
     }
 
     #[test]
+    fn a_small_frame_may_not_declare_a_window_above_the_limit() {
+        // It has a content size, and one raw block of one byte.
+        let frame = |window| [&ZSTD_MAGIC[..], &[0x80, window, 1, 0, 0, 0, 9, 0, 0, 7]].concat();
+        let (largest, above) = (frame(17 << 3), frame(17 << 3 | 1));
+        assert_eq!(streamed(&largest), Some(vec![7]));
+        assert_eq!((streamed(&above), one_block(&above)), (None, None));
+        assert_eq!(streamed(&[largest, above].concat()), None);
+    }
+
+    #[test]
     fn a_body_beyond_a_limit_is_declined_and_leaves_no_memory_behind() {
-        for codec in CODECS {
-            let body = compress(codec, &text(3, 1000), 0);
-            let within = |max| with_one_block(codec, &body, ByteCount(max), |_| Some(()));
-            assert_eq!((within(1000), within(999)), (Some(()), None));
-            let bomb = compress(codec, &vec![0; OUTPUT_SIZE_MAX + 1], 0b1000);
-            assert_eq!(one_block(codec, &bomb), None);
-        }
+        let body = compress(&text(3, 1000), 0);
+        let within = |max| with_one_block(Compression::Zstd, &body, ByteCount(max), |_| Some(()));
+        assert_eq!((within(1000), within(999)), (Some(()), None));
+        let bomb = compress(&vec![0; OUTPUT_SIZE_MAX + 1], 0b1000);
+        assert_eq!(one_block(&bomb), None);
         let kept =
             SCRATCH.with_borrow(|it| it.output.capacity() + it.zstd.as_ref().unwrap().sizeof());
         assert!(kept < 256 << 10, "{kept}");
@@ -263,12 +201,12 @@ mod tests {
 
     #[test]
     fn the_zstd_window_is_enforced_as_by_the_streaming_decoder() {
-        let mut body = compress(Compression::Zstd, &text(5, 3000), 0);
+        let mut body = compress(&text(5, 3000), 0);
         for window in 0..=u8::MAX {
             body[5] = window;
-            let streamed = streamed(Compression::Zstd, &body);
+            let streamed = streamed(&body);
             let expected = streamed.filter(|_| (2..17).contains(&(window >> 3)));
-            assert!(one_block(Compression::Zstd, &body) == expected, "{window}");
+            assert!(one_block(&body) == expected, "{window}");
         }
     }
 
@@ -284,21 +222,8 @@ mod tests {
         let both = encoder.finish().unwrap();
         let second = [&both[..6], &both[second_at..]].concat();
         assert!(zstd_window_size(&second).is_some());
-        assert!(one_block(Compression::Zstd, &first) == Some(content));
-        assert_eq!(one_block(Compression::Zstd, &second), None);
-    }
-
-    #[test]
-    fn an_lz4_match_cannot_reach_the_output_of_the_frame_before() {
-        let earlier = compress(Compression::Lz4, &text(77, 4000), 0);
-        for distance in 0..4 {
-            assert!(one_block(Compression::Lz4, &earlier).is_some());
-            // One literal, a match of four bytes, and five literals.
-            let block = [0x10, b'a', distance, 0, 0x50, 1, 2, 3, 4, 5];
-            let body = [&earlier[..7], &[10, 0, 0, 0], &block, &[0; 4]].concat();
-            let expected = (distance == 1).then(|| b"aaaaa\x01\x02\x03\x04\x05".to_vec());
-            assert_eq!(one_block(Compression::Lz4, &body), expected);
-        }
+        assert!(one_block(&first) == Some(content));
+        assert_eq!(one_block(&second), None);
     }
 
     proptest! {
@@ -310,14 +235,13 @@ mod tests {
         /// All cases share the thread's state, while each streaming decoder is new.
         #[test]
         fn whatever_is_accepted_equals_the_output_of_the_streaming_decoder(
-            codec in select(&CODECS),
             (seed, options) in any::<(u32, u8)>(),
             size in prop_oneof![30 => 0..300_usize, 30 => 300..6_000_usize, 1 => 30_000..140_000_usize],
             flips in vec((any::<Index>(), 0..3_u8, 0..8_u8), 0..3),
             cut in prop_oneof![9 => Just(0), 1 => 1..9_usize],
             trailing in prop_oneof![9 => Just(Vec::new()), 1 => vec(0..2_u8, 1..9)],
         ) {
-            let mut body = compress(codec, &text(seed, size), options);
+            let mut body = compress(&text(seed, size), options);
             for (index, part, bit) in flips {
                 // The headers and the trailers get most of the damage.
                 let near = index.index(body.len().min(20));
@@ -326,8 +250,8 @@ mod tests {
             }
             body.truncate(body.len().saturating_sub(cut));
             body.extend(trailing);
-            if let Some(output) = one_block(codec, &body) {
-                prop_assert!(streamed(codec, &body) == Some(output));
+            if let Some(output) = one_block(&body) {
+                prop_assert!(streamed(&body) == Some(output));
             }
         }
     }

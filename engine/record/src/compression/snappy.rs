@@ -9,7 +9,9 @@
 //! A block can only be decoded whole. Before allocating for it, the reader checks its declared size
 //! against the caller's limit and against the most that its input could expand to.
 
-use std::io::{self, Read};
+use std::io;
+
+use super::blocks::{Blocks, invalid_data};
 
 const FRAMING_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const FRAMING_HEADER_SIZE: usize = 16;
@@ -21,13 +23,10 @@ const WRITE_BLOCK_SIZE: usize = 32 << 10;
 /// Snappy's maximum expansion ratio, rounded up: a 3-byte copy element yields 64 bytes.
 const EXPANSION_MAX: usize = 22;
 
-/// Decodes a snappy body one block at a time.
+/// The blocks of a snappy body.
 #[derive(Debug)]
-pub(crate) struct BlockReader<'a> {
+pub(crate) struct Body<'a> {
     input: Input<'a>,
-    block: Vec<u8>,
-    /// The read position in `block`.
-    position: usize,
     /// The maximum decompressed size of a block.
     size_max: usize,
 }
@@ -38,18 +37,13 @@ enum Input<'a> {
     Raw(Option<&'a [u8]>),
 }
 
-impl<'a> BlockReader<'a> {
+impl<'a> Body<'a> {
     pub(crate) fn new(body: &'a [u8], size_max: usize) -> Self {
         let input = match strip_framing_header(body) {
             Some(blocks) => Input::Framed(blocks),
             None => Input::Raw(Some(body)),
         };
-        Self {
-            input,
-            block: Vec::new(),
-            position: 0,
-            size_max,
-        }
+        Self { input, size_max }
     }
 
     /// Takes the next compressed block from the input, or returns `None` at the end.
@@ -73,11 +67,14 @@ impl<'a> BlockReader<'a> {
             }
         }
     }
+}
 
-    /// Decodes the next block. Returns `false` at the end of the input.
-    fn fill(&mut self) -> io::Result<bool> {
+impl<'a> Blocks for Body<'a> {
+    type Block = &'a [u8];
+
+    fn next(&mut self) -> io::Result<Option<(&'a [u8], usize)>> {
         let Some(compressed) = self.next_compressed()? else {
-            return Ok(false);
+            return Ok(None);
         };
         let size = snap::raw::decompress_len(compressed).map_err(invalid_data)?;
         if size > compressed.len().saturating_mul(EXPANSION_MAX) {
@@ -88,28 +85,11 @@ impl<'a> BlockReader<'a> {
         if size > self.size_max {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        self.block.resize(size, 0);
-        let written = snap::raw::Decoder::new()
-            .decompress(compressed, &mut self.block)
-            .map_err(invalid_data)?;
-        self.block.truncate(written);
-        self.position = 0;
-        Ok(true)
+        Ok(Some((compressed, size)))
     }
-}
 
-impl Read for BlockReader<'_> {
-    fn read(&mut self, target: &mut [u8]) -> io::Result<usize> {
-        // An empty block does not mean the end of the input.
-        while self.position == self.block.len() {
-            if !self.fill()? {
-                return Ok(0);
-            }
-        }
-        let mut unread = self.block.get(self.position..).unwrap_or_default();
-        let count = unread.read(target)?;
-        self.position += count;
-        Ok(count)
+    fn decode(&mut self, block: &[u8], target: &mut [u8]) -> io::Result<usize> {
+        (snap::raw::Decoder::new().decompress(block, target)).map_err(invalid_data)
     }
 }
 
@@ -133,21 +113,18 @@ fn strip_framing_header(bytes: &[u8]) -> Option<&[u8]> {
     header.starts_with(&FRAMING_MAGIC).then_some(after)
 }
 
-pub(crate) fn invalid_data(
-    cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
-) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, cause)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::Read as _;
+
     use super::*;
+    use crate::compression::blocks::BlockReader;
 
     const SIZE_MAX: usize = 1 << 20;
 
     fn read_all(body: &[u8]) -> io::Result<Vec<u8>> {
         let mut decoded = Vec::new();
-        BlockReader::new(body, SIZE_MAX).read_to_end(&mut decoded)?;
+        BlockReader::new(Body::new(body, SIZE_MAX)).read_to_end(&mut decoded)?;
         Ok(decoded)
     }
 
