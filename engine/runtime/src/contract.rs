@@ -387,3 +387,14 @@ pub fn is_unreadable(error: &io::Error) -> bool {
         Some(libc::EIO | libc::ENODATA | libc::EILSEQ | libc::EBADMSG | libc::EUCLEAN)
     )
 }
+
+/// The limits of a process's cgroups on the writes to one disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WriteLimits {
+    /// The disk's major and minor number, or nothing if the file system has no single disk.
+    pub disk: String,
+    pub bytes_per_second: Option<u64>,
+    pub operations_per_second: Option<u64>,
+    /// Whether a synced write is followed by a cache flush, which counts as another operation.
+    pub needs_flush: bool,
+}

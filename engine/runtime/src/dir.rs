@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use types::ByteCount;
 
-use crate::contract::{Denied, DirEntry, DiskSpace, LockError};
+use crate::contract::{Denied, DirEntry, DiskSpace, LockError, WriteLimits};
 
 /// Gives the files below `path` their own helper threads and limits on this shard, so that a hung
 /// disk delays no operation in another directory. Call this before opening them.
@@ -79,6 +79,11 @@ pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Returns the ID of the device that contains `path` (`st_dev`).
 pub async fn device_id(path: &Path) -> io::Result<u64> {
     dispatch!(device_id(path).await)
+}
+
+/// Returns the limits of the process's cgroups on writes to the disk that contains `path`.
+pub async fn write_limits(path: &Path) -> WriteLimits {
+    dispatch!(write_limits(path).await)
 }
 
 /// Returns the time at which a file was created, in nanoseconds, or `None` if its file system does

@@ -106,13 +106,14 @@ pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, DIRECT_IO_CHECK, Denied, DirEntry, DiskSpace, EntryKind, IoBackend, LaunchError,
     LaunchOptions, LockError, OpenMode, Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue,
-    Signal, Stalls, Synced, Transferred, Turns, is_disk_full, is_unreadable,
+    Signal, Stalls, Synced, Transferred, Turns, WriteLimits, is_disk_full, is_unreadable,
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
     DirLock, birth_time, create_dir, create_dir_all, denied, denied_below, device_id, disk_space,
     exists, find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations,
     pending_read_age, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
+    write_limits,
 };
 pub use families::bind_blocking;
 pub use file::{File, FileReader};

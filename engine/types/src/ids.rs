@@ -41,8 +41,23 @@ display_as_number!(ShardId);
 ///
 /// The bytes are a big-endian UUID, as on the wire. Like Kafka, we display it as 22 characters of
 /// URL-safe base64 without padding.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TopicId(pub [u8; 16]);
+
+/// This is the order of the bytes, without a call to `memcmp`.
+impl Ord for TopicId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for TopicId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl TopicId {
     /// The value that means "no topic ID" on the wire.

@@ -5,35 +5,48 @@ use std::time::Duration;
 use crate::ids::display_as_number;
 
 /// A point on the monotonic clock, for timers and latencies. The origin is arbitrary.
+///
+/// It counts nanoseconds, so that comparing two is one instruction. It saturates after 584 years.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Monotonic(Duration);
+pub struct Monotonic(u64);
 
 impl Monotonic {
     /// The clock's origin.
-    pub const ZERO: Self = Self(Duration::ZERO);
+    pub const ZERO: Self = Self(0);
 
     /// A time that never comes.
-    pub const MAX: Self = Self(Duration::MAX);
+    pub const MAX: Self = Self(u64::MAX);
 
     /// Returns the time that is `since_start` after the origin.
+    #[inline]
     pub const fn from_start(since_start: Duration) -> Self {
-        Self(since_start)
+        Self::ZERO.after(since_start)
+    }
+
+    /// Like [`Self::from_start`], for nanoseconds.
+    pub const fn from_nanos(nanos: u64) -> Self {
+        Self(nanos)
     }
 
     /// Returns the time elapsed since the origin.
+    #[inline]
     pub const fn since_start(self) -> Duration {
-        self.0
+        Duration::from_nanos(self.0)
     }
 
     /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
-    pub fn since(self, earlier: Self) -> Duration {
-        self.0.saturating_sub(earlier.0)
+    #[inline]
+    pub const fn since(self, earlier: Self) -> Duration {
+        Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
     /// Returns the time `duration` later, saturating on overflow.
+    #[inline]
     #[must_use]
-    pub fn after(self, duration: Duration) -> Self {
-        Self(self.0.saturating_add(duration))
+    pub const fn after(self, duration: Duration) -> Self {
+        let seconds = duration.as_secs().saturating_mul(1_000_000_000);
+        let nanos = seconds.saturating_add(duration.subsec_nanos() as u64);
+        Self(self.0.saturating_add(nanos))
     }
 }
 

@@ -53,7 +53,7 @@ pub(crate) use context::count;
 pub(crate) use disk::directory::{
     DirLock, birth_time, create_dir, create_dir_all, denied, device_id, disk_space, exists,
     find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations, pending_read_age,
-    read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
+    read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably, write_limits,
 };
 pub(crate) use disk::file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};

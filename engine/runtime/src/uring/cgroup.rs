@@ -1,10 +1,13 @@
-//! Finds the process's cgroups (v1 and v2), their memory limit and their CPU throttling.
+//! Finds the process's cgroups (v1 and v2), their limits on memory and writes, and their CPU
+//! throttling.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use types::ByteCount;
+
+use crate::contract::WriteLimits;
 
 /// The cgroup mount point. Version 2 is mounted here, and version 1 in one subdirectory per
 /// controller.
@@ -82,6 +85,46 @@ fn lowest_memory_limit(root: &Path, groups: &str) -> Option<ByteCount> {
     files.filter_map(limit).min().map(ByteCount)
 }
 
+/// Returns the limits of the process's cgroups on writes to the device with this `st_dev`.
+pub(super) fn write_limits(device: u64) -> WriteLimits {
+    let (major, minor) = (libc::major(device), libc::minor(device));
+    let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
+    lowest_write_limits(Path::new(ROOT), &own_groups(), &device)
+}
+
+/// `device` is a directory in sysfs. Limits apply to whole disks.
+fn lowest_write_limits(root: &Path, groups: &str, device: &Path) -> WriteLimits {
+    let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
+    let is_partition = device.join("partition").exists();
+    let disk = device.join(if is_partition { ".." } else { "." });
+    let number = read(disk.join("dev")).trim().to_owned();
+    let lowest = |v1_file: &str, v2_key: &str| {
+        let limit = |(version, directory): (Version, PathBuf)| {
+            let (file, key) = match version {
+                Version::V1 => (v1_file, ""),
+                Version::V2 => ("io.max", v2_key),
+            };
+            let text = read(directory.join(file));
+            let mut lines = text.lines().filter_map(|it| it.split_once(' '));
+            let (_, values) = lines.find(|it| it.0 == number)?;
+            (values.split(' ')).find_map(|it| it.strip_prefix(key)?.parse().ok())
+        };
+        let mut found = directories(root, groups, "blkio");
+        // In v1, a limit does not apply to the groups below.
+        found.retain(|it| it.1.is_dir());
+        found.dedup_by(|one, other| (one.0, other.0) == (Version::V1, Version::V1));
+        found.into_iter().filter_map(limit).min()
+    };
+    let needs_flush = read(disk.join("queue/write_cache")).trim() == "write back"
+        && read(disk.join("queue/fua")).trim() != "1";
+    WriteLimits {
+        bytes_per_second: lowest("blkio.throttle.write_bps_device", "wbps="),
+        operations_per_second: lowest("blkio.throttle.write_iops_device", "wiops="),
+        needs_flush,
+        disk: number,
+    }
+}
+
 /// Returns the time for which a CPU quota has throttled the process's cgroup or one above it.
 pub(crate) fn throttled_time() -> Duration {
     let groups = directories(Path::new(ROOT), &own_groups(), "cpu");
@@ -108,6 +151,47 @@ mod tests {
         assert_eq!(parse_throttled("nr_throttled 2\nthrottled_usec 7\n"), time);
         assert_eq!(parse_throttled("throttled_time 7000\n"), time);
         assert_eq!(parse_throttled("usage_usec 7\n"), None);
+    }
+
+    #[test]
+    fn the_lowest_write_limits_of_a_partitions_disk_apply_in_v1_and_v2() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        for (path, content) in [
+            ("sda/dev", "8:0\n"),
+            ("sda/queue/write_cache", "write back\n"),
+            ("sda/queue/fua", "0\n"),
+            ("sda/sda1/dev", "8:1\n"),
+            ("sda/sda1/partition", "1\n"),
+            (
+                "blkio/a/blkio.throttle.write_bps_device",
+                "8:16 1\n8:0 5000\n",
+            ),
+            ("blkio/blkio.throttle.write_iops_device", "8:0 10\n"),
+            ("pod/io.max", "8:0 rbps=1 wbps=9000 riops=2 wiops=300\n"),
+            (
+                "pod/node/io.max",
+                "8:0 rbps=max wbps=7000 riops=max wiops=max\n",
+            ),
+        ] {
+            let path = root.join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+        let limits = |groups, device| {
+            let it = lowest_write_limits(root, groups, &root.join(device));
+            (
+                it.bytes_per_second,
+                it.operations_per_second,
+                it.needs_flush,
+            )
+        };
+        assert_eq!(limits("7:blkio:/a\n0::/", "sda"), (Some(5000), None, true));
+        assert_eq!(
+            limits("0::/pod/node", "sda/sda1"),
+            (Some(7000), Some(300), true)
+        );
+        assert_eq!(limits("0::/pod/node", "tmpfs"), (None, None, false));
     }
 
     #[test]

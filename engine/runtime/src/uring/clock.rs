@@ -10,8 +10,8 @@ use super::sys;
 use crate::clock_jumps::Origin;
 
 /// The origin of the monotonic clock, shared by all shards, and the wall clock at that moment.
-static START: LazyLock<(Duration, Origin)> =
-    LazyLock::new(|| (sys::monotonic_time(), Origin::new(wall_clock())));
+static START: LazyLock<(u64, Origin)> =
+    LazyLock::new(|| (sys::monotonic_nanos(), Origin::new(wall_clock())));
 
 /// Reads the time that the process believes. Call this first, because a jump before it is followed.
 pub fn start_clocks() {
@@ -24,7 +24,7 @@ pub(super) fn origin() -> &'static Origin {
 
 pub(crate) fn now() -> Monotonic {
     let start = START.0;
-    Monotonic::from_start(sys::monotonic_time().saturating_sub(start))
+    Monotonic::from_nanos(sys::monotonic_nanos().saturating_sub(start))
 }
 
 /// Reads the wall clock. Times before the Unix epoch are clamped to it.

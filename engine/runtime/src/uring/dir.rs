@@ -16,7 +16,7 @@ use super::file_reader::CREATE_PERMISSIONS;
 use super::reclaim::Reclaimer;
 use super::{context, sys};
 use crate::contract::{
-    Denied, DirEntry, DiskSpace, EntryKind, LockError, is_disk_full, is_unreadable,
+    Denied, DirEntry, DiskSpace, EntryKind, LockError, WriteLimits, is_disk_full, is_unreadable,
     unsynced_directory,
 };
 use crate::descriptors;
@@ -145,6 +145,11 @@ fn reclaimer_of(path: &Path) -> Arc<Reclaimer> {
 
 pub(crate) async fn device_id(path: &Path) -> io::Result<u64> {
     on_path(path, |path| fs::metadata(path).map(|it| it.dev())).await
+}
+
+pub(crate) async fn write_limits(path: &Path) -> WriteLimits {
+    let read = |path: &Path| Ok(super::cgroup::write_limits(fs::metadata(path)?.dev()));
+    on_path(path, read).await.unwrap_or_default()
 }
 
 pub(crate) async fn birth_time(file: &Path) -> io::Result<Option<NonZeroU64>> {

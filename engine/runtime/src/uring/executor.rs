@@ -180,13 +180,13 @@ impl TaskQueue {
 }
 
 /// A spawned task. Dropping it cancels the task.
-pub(crate) enum Task<T> {
+pub(super) enum Task<T> {
     Glommio(glommio::Task<T>),
     Plain(async_task::Task<T>),
 }
 
 impl<T> Task<T> {
-    pub(crate) fn detach(self) {
+    pub(super) fn detach(self) {
         match self {
             Self::Glommio(task) => drop(task.detach()),
             Self::Plain(task) => task.detach(),

@@ -144,7 +144,8 @@ impl File {
         let file = self.reader.file();
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let open = async || fs::OpenOptions::new().write(true).open(&path);
-        let opened = descriptors::retry_on_shortage(open).await?;
+        // Boxed, so that no write copies this large future.
+        let opened = Box::pin(descriptors::retry_on_shortage(open)).await?;
         let opened = Descriptor::new(opened, Arc::clone(file.pool()), true);
         Ok(self.cached.get_or_init(|| Arc::new(opened)))
     }

@@ -62,9 +62,6 @@ impl IoPolls {
     /// Records that I/O was polled, and wakes the tasks that have waited longest.
     pub(super) fn complete(&self) {
         self.resumed_at.set(None);
-        if !self.is_awaited() {
-            return;
-        }
         let skipping = self.waiting.borrow().range(..LINE_START).count();
         for index in 0..skipping + WAKES_MAX {
             let first = self.waiting.borrow_mut().pop_first();

@@ -70,11 +70,12 @@ impl Gauge {
     /// Publishes the load if the current window has ended.
     ///
     /// This costs one comparison, plus one system call per [`WINDOW`].
+    #[inline]
     pub(super) fn sample(&self, now: Monotonic) {
-        let elapsed = now.since(self.began.get());
-        if elapsed < WINDOW {
+        if now < self.began.get().after(WINDOW) {
             return;
         }
+        let elapsed = now.since(self.began.get());
         let ran = sys::thread_time();
         let percentage = percentage(ran.saturating_sub(self.ran.replace(ran)), elapsed);
         self.began.set(now);

@@ -64,6 +64,7 @@ mod filling;
 mod io_polls;
 mod load;
 mod mesh;
+mod other_queues;
 mod poller;
 mod pool;
 mod preflight;
@@ -110,9 +111,9 @@ pub(crate) use dir::{
     DirLock, birth_time, create_dir, create_dir_all, denied, denied_below, device_id, disk_space,
     exists, find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations,
     pending_read_age, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
+    write_limits,
 };
 pub(crate) use dir_checks::{check_data_dir, check_file_calls};
-pub(crate) use executor::Task;
 pub(crate) use file::File;
 pub(crate) use file_reader::FileReader;
 pub(crate) use mesh::{Mesh, Reply, Responder};
@@ -124,7 +125,7 @@ pub(crate) use shard::launch;
 pub(crate) use supervisor::Supervisor;
 pub(crate) use sys::{block_signals, register_memory_barrier};
 pub(crate) use task::{
-    offload, sleep_until, spawn_named, yield_after_slice, yield_briefly_if_due, yield_if_due,
+    Task, offload, sleep_until, spawn_named, yield_after_slice, yield_briefly_if_due, yield_if_due,
     yield_now,
 };
 pub(crate) use tcp::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};

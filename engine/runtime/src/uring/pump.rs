@@ -1,8 +1,8 @@
 //! The pump: the task that polls all of a shard's I/O, and sleeps when the shard is idle.
 //!
 //! ```text
-//!   collect ──tasks are runnable──► yield within the queue ──► collect …
-//!      └──none, or ran too long──► let every queue run ──not idle──► poll sockets ──► collect …
+//!   collect ──tasks are runnable──► run them for a turn ─────► collect …
+//!      └──none, or ran too long──► run marked queues ──not idle──► poll sockets ──► collect …
 //!                                                 └──idle──► sleep ──► collect …
 //! ```
 //!
@@ -28,7 +28,6 @@ use std::time::Duration;
 
 use types::Monotonic;
 
-use super::clock;
 use super::context::ShardContext;
 use super::disk::Disk;
 use super::executor::Task;
@@ -41,6 +40,7 @@ use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
 use super::timers::Timers;
 use super::turn::{TURN_MAX, Turn};
+use super::{clock, other_queues};
 
 /// A busy shard does not poll its sockets again within this interval.
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(50);
@@ -109,10 +109,9 @@ impl Pump {
         // The time at which the sockets were last polled.
         let mut polled_at = Monotonic::ZERO;
         let mut sockets = Sockets::Due;
-        let mut polls = self.turn.polls();
+        // Whether the pump's queue had no runnable task at the end of the last turn.
+        let mut is_drained = false;
         loop {
-            self.turn.refresh();
-            queue_time += self.turn.next();
             let now = self.turn.began();
             self.gauge.sample(now);
             let is_awaited = self.io_polls.is_awaited();
@@ -133,21 +132,40 @@ impl Pump {
             if is_awaited && self.is_reactor_due(now) {
                 self.pass_reactor().await;
             }
-            self.io_polls.complete();
-            // A task that has run may have woken others, and a yield is cheaper than the barrier.
-            let has_run = std::mem::replace(&mut polls, self.turn.polls()) != self.turn.polls();
+            if self.io_polls.is_awaited() {
+                self.io_polls.complete();
+            }
+            let is_empty = std::mem::take(&mut is_drained) && found == 0 && !is_awaited;
             // The woken tasks of all queues must run before more are woken.
             let has_backlog = self.io_polls.is_awaited();
-            if (found > 0 || is_awaited || has_run) && queue_time <= TURN_MAX && !has_backlog {
-                yield_in_queue().await;
-                continue;
+            if !is_empty && queue_time <= TURN_MAX && !has_backlog {
+                is_drained = self.drain().await;
+            } else {
+                queue_time = Duration::ZERO;
+                sockets = Sockets::Due;
+                if self.is_reactor_due(now) {
+                    self.pass_reactor().await;
+                } else if self.is_idle(is_empty).await {
+                    sockets = self.sleep(&mut epoll_wait).await;
+                    self.turn.refresh();
+                    continue;
+                }
             }
-            queue_time = Duration::ZERO;
-            sockets = Sockets::Due;
-            if self.is_reactor_due(now) {
-                self.pass_reactor().await;
-            } else if self.is_idle().await {
-                sockets = self.sleep(&mut epoll_wait).await;
+            self.turn.refresh();
+            queue_time += self.turn.next();
+        }
+    }
+
+    /// Runs the tasks of the pump's queue, and those that they wake, for up to a turn. Returns whether
+    /// none is left.
+    async fn drain(&self) -> bool {
+        loop {
+            let polls = self.turn.polls();
+            yield_in_queue().await;
+            if self.turn.polls() == polls {
+                return true;
+            } else if self.io_polls.is_awaited() || self.turn.is_due() {
+                return false;
             }
         }
     }
@@ -160,14 +178,21 @@ impl Pump {
     async fn pass_reactor(&self) {
         if let Some(reactor) = &self.reactor {
             reactor.pass().await;
+            other_queues::mark();
             self.turn.record_reactor_run();
         }
     }
 
-    /// Lets every queue drain, and returns whether no task ran or was dropped.
-    async fn is_idle(&self) -> bool {
+    /// Lets every queue drain, and returns whether no task ran or was dropped. `is_empty` says that
+    /// the pump's own queue has no runnable task.
+    async fn is_idle(&self, is_empty: bool) -> bool {
         let polls = self.turn.polls();
-        self.barrier.wait().await;
+        if other_queues::take_mark() {
+            self.barrier.wait().await;
+        } else if !is_empty {
+            // Tasks that keep waking each other must not keep the pump from polling sockets.
+            yield_in_queue().await;
+        }
         self.turn.polls() == polls && !self.io_polls.is_awaited()
     }
 
@@ -202,6 +227,7 @@ impl Pump {
             }
         })
         .await;
+        other_queues::mark();
         Sockets::Polled(self.poller.collect())
     }
 

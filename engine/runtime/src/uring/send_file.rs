@@ -21,10 +21,10 @@ use types::ByteCount;
 use super::buffer::ReadBuffer;
 use super::cold_limits::{COLD_READ_SIZE, LARGE_READ_SIZE};
 use super::direct::DirectFile;
-use super::executor::Task;
+
 use super::file_reader::FileReader;
 use super::stream::{SEND_SIZE_MAX, Stream};
-use super::task::{spawn, yield_if_due};
+use super::task::{Task, spawn, yield_if_due};
 use super::{context, sys};
 use crate::checked::{PIECE_SIZE, Reread};
 use crate::chunk::{Chunk, SendQueue};

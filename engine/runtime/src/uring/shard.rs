@@ -242,7 +242,7 @@ where
     }
     backend::replace(Some(backend::Kind::Uring));
     let run = AssertUnwindSafe(|| {
-        executor.run(Box::pin(TaskFuture::new("main", async move {
+        executor.run(Box::pin(TaskFuture::new("main", true, async move {
             let load = port.load();
             assemble(shard, heartbeat, &options, driver)?.install();
             let mesh = context::with(|context| port.open(&context.poller))?;

@@ -664,25 +664,26 @@ fn isize_to_long(value: isize) -> libc::c_long {
 
 /// Returns the CPU time that this thread has used.
 pub(super) fn thread_time() -> Duration {
-    clock_time(libc::CLOCK_THREAD_CPUTIME_ID)
+    Duration::from_nanos(clock_nanos(libc::CLOCK_THREAD_CPUTIME_ID))
 }
 
 /// Reads the monotonic clock with fewer instructions than `Instant::elapsed`.
-pub(super) fn monotonic_time() -> Duration {
-    clock_time(libc::CLOCK_MONOTONIC)
+pub(super) fn monotonic_nanos() -> u64 {
+    clock_nanos(libc::CLOCK_MONOTONIC)
 }
 
-fn clock_time(clock: libc::clockid_t) -> Duration {
+#[inline]
+fn clock_nanos(clock: libc::clockid_t) -> u64 {
     let mut time = MaybeUninit::<libc::timespec>::uninit();
     // SAFETY: the pointer is valid for writes of one `timespec`.
     let result = unsafe { libc::clock_gettime(clock, time.as_mut_ptr()) };
     if result != 0 {
-        return Duration::ZERO;
+        return 0;
     }
     // SAFETY: the call succeeded, so it has initialized `time`.
     let time = unsafe { time.assume_init() };
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
+    let seconds = time.tv_sec.wrapping_mul(1_000_000_000);
+    seconds.wrapping_add(time.tv_nsec).cast_unsigned()
 }
 
 /// Returns a counter that grows with every write of this process to a disk.

@@ -7,15 +7,15 @@ use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use types::Monotonic;
 
 use super::cpu_meter::CpuMeter;
-use super::executor::Task;
+use super::other_queues::{self, MarkOnDrop};
 use super::priority::Priority;
 use super::slice::Next;
-use super::{clock, context};
+use super::{clock, context, executor};
 use crate::contract::Queue;
 use crate::payer::Payer;
 
@@ -25,13 +25,20 @@ use crate::payer::Payer;
 /// stopped. The leak is harmless, because the thread is exiting.
 pub(super) struct TaskFuture<F> {
     name: &'static str,
+    is_in_other_queue: bool,
+    /// Replaces the executor's waker outside the pump's queue.
+    waker: Option<Waker>,
     future: ManuallyDrop<F>,
 }
 
 impl<F> TaskFuture<F> {
-    pub(super) fn new(name: &'static str, future: F) -> Self {
-        let future = ManuallyDrop::new(future);
-        Self { name, future }
+    pub(super) fn new(name: &'static str, is_in_other_queue: bool, future: F) -> Self {
+        Self {
+            name,
+            is_in_other_queue,
+            waker: None,
+            future: ManuallyDrop::new(future),
+        }
     }
 }
 
@@ -40,10 +47,16 @@ impl<F: Future> Future for TaskFuture<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         context::record_poll(self.name);
+        // SAFETY: nothing is moved out of the task.
+        let task = unsafe { self.get_unchecked_mut() };
         // SAFETY: the field is structurally pinned. Nothing moves it, `drop` below drops it in
         // place, and there is no manual `Unpin` impl.
-        let future = unsafe { self.map_unchecked_mut(|task| &mut *task.future) };
-        future.poll(context)
+        let future = unsafe { Pin::new_unchecked(&mut *task.future) };
+        let mut waker = context.waker();
+        if task.is_in_other_queue {
+            waker = (task.waker).get_or_insert_with(|| other_queues::marking(waker));
+        }
+        future.poll(&mut Context::from_waker(waker))
     }
 }
 
@@ -54,6 +67,26 @@ impl<F> Drop for TaskFuture<F> {
             // SAFETY: the future is dropped only here, and is not used afterwards.
             unsafe { ManuallyDrop::drop(&mut self.future) };
         }
+    }
+}
+
+/// A spawned task. Dropping it cancels the task.
+pub(crate) struct Task<T> {
+    task: executor::Task<T>,
+    _mark: Option<MarkOnDrop>,
+}
+
+impl<T> Task<T> {
+    pub(crate) fn detach(self) {
+        self.task.detach();
+    }
+}
+
+impl<T> Future for Task<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        Pin::new(&mut self.task).poll(context)
     }
 }
 
@@ -70,7 +103,15 @@ where
     F: Future + 'static,
     F::Output: 'static,
 {
-    context::with(|context| context.queue(queue)).spawn(TaskFuture::new(name, future))
+    let is_in_other_queue = queue != Queue::Latency;
+    let future = TaskFuture::new(name, is_in_other_queue, future);
+    Task {
+        task: context::with(|context| context.queue(queue)).spawn(future),
+        _mark: is_in_other_queue.then(|| {
+            other_queues::mark();
+            MarkOnDrop
+        }),
+    }
 }
 
 /// Yields until I/O has been polled, if the shard's current turn has run too long.

@@ -311,7 +311,8 @@ impl WriteHalf {
             match queue.front() {
                 None => break,
                 Some(Chunk::Memory(_)) => self.send_memory(queue).await?,
-                Some(Chunk::File { .. }) => self.files.send(&self.stream, queue).await?,
+                // Boxed, so that a response from memory does not copy this large future.
+                Some(Chunk::File { .. }) => Box::pin(self.files.send(&self.stream, queue)).await?,
             }
             if !queue.is_empty() {
                 yield_if_due().await;

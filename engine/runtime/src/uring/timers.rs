@@ -4,7 +4,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::collections::btree_map::OccupiedEntry;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -51,16 +50,12 @@ impl Timers {
     /// Wakes all expired timers and returns their count.
     pub(super) fn fire(&self, now: Monotonic) -> usize {
         let mut fired = 0;
-        loop {
-            let mut waiting = self.waiting.borrow_mut();
-            let due = waiting.first_entry().filter(|entry| entry.key().0 <= now);
-            let Some((_, waker)) = due.map(OccupiedEntry::remove_entry) else {
-                return fired;
-            };
-            drop(waiting);
-            waker.wake();
+        while self.earliest().is_some_and(|at| at <= now) {
+            let first = self.waiting.borrow_mut().pop_first();
+            first.expect("a timer is due").1.wake();
             fired += 1;
         }
+        fired
     }
 }
 

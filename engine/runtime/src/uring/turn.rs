@@ -128,6 +128,6 @@ impl Turn {
 
     /// Returns whether the turn has exceeded [`TURN_MAX`].
     pub(super) fn is_due(&self) -> bool {
-        clock::now().since(self.began()) > TURN_MAX
+        clock::now() > self.began().after(TURN_MAX)
     }
 }

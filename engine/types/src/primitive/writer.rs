@@ -15,6 +15,10 @@ impl Writer {
         Self { buffer }
     }
 
+    pub fn reserve(&mut self, additional: usize) {
+        self.buffer.reserve(additional);
+    }
+
     /// Returns the number of bytes written so far.
     #[inline]
     pub fn size(&self) -> usize {

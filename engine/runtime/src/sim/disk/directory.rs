@@ -159,6 +159,11 @@ pub(crate) async fn device_id(path: &Path) -> io::Result<u64> {
     disk_space(path).await.map(|_| 0)
 }
 
+/// A simulated disk states no limits, like a cloud volume.
+pub(crate) fn write_limits(_: &Path) -> impl Future<Output = crate::contract::WriteLimits> {
+    std::future::ready(crate::contract::WriteLimits::default())
+}
+
 pub(crate) async fn birth_time(file: &Path) -> io::Result<Option<NonZeroU64>> {
     let disk = disk();
     let names = disk.names.borrow();

@@ -71,7 +71,12 @@ impl Doorbell {
     pub(in crate::uring) fn fall_asleep(&self) -> Option<Asleep<'_>> {
         self.asleep.store(true, Ordering::SeqCst);
         let asleep = Asleep(self);
-        (self.requests.is_empty() && self.responses.is_empty()).then_some(asleep)
+        (!self.has_news()).then_some(asleep)
+    }
+
+    #[inline]
+    pub(super) fn has_news(&self) -> bool {
+        !(self.requests.is_empty() && self.responses.is_empty())
     }
 
     /// Wakes the shard unconditionally.
@@ -122,6 +127,7 @@ impl PeerSet {
         word.fetch_or(1 << (shard.0 % WORD_BITS), Ordering::SeqCst);
     }
 
+    #[inline]
     fn is_empty(&self) -> bool {
         self.0.iter().all(|word| word.load(Ordering::SeqCst) == 0)
     }

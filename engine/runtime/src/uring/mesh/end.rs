@@ -182,6 +182,9 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
 
 impl<Q, R> Mailbox for Inner<Q, R> {
     fn collect(&self) -> usize {
+        if !self.doorbell().has_news() {
+            return 0;
+        }
         let mut count = self.fill_inbox();
         if count > 0 {
             self.wake_incoming();
