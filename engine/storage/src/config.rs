@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use record::{Batch, Compression, Records, TimestampType};
-use runtime::FILE_DESCRIPTORS;
+use runtime::{FILE_DESCRIPTORS, WriteLimits};
 use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount, TimestampMs};
 
 use crate::disk::SPARE_FILES;
-use crate::scheduling::{Settings, WINDOW};
+use crate::scheduling::{PATH_WINDOW, Settings};
 
 /// The guarantee that an acknowledgement gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -176,9 +176,34 @@ pub struct StoreOptions {
     pub syncs_per_second_max: Option<u32>,
     /// The same for all reads, writes and syncs.
     pub operations_per_second_max: Option<u32>,
+    /// Such limits apply only to writes, and the disk may have lower ones of its own.
+    pub are_limits_from_cgroup: bool,
 }
 
 impl StoreOptions {
+    /// Adopts the limits of a cgroup, which `directories` share, unless the options have their own.
+    #[must_use]
+    pub fn within(self, limits: &WriteLimits, directories: u64) -> Self {
+        let stated = self.operations_per_second_max.or(self.syncs_per_second_max);
+        if stated.is_some() || self.bytes_per_second_max.is_some() {
+            return self;
+        }
+        // The budget does not see the writes of the file system and of the metadata log.
+        let share =
+            |limit: u64, percent| (limit.saturating_mul(percent) / 100 / directories).max(1);
+        let operations = |percent| {
+            let limit = share(limits.operations_per_second?, percent);
+            Some(u32::try_from(limit).unwrap_or(u32::MAX))
+        };
+        Self {
+            bytes_per_second_max: limits.bytes_per_second.map(|it| share(it, 97)),
+            operations_per_second_max: operations(97),
+            syncs_per_second_max: operations(if limits.needs_flush { 40 } else { 80 }),
+            are_limits_from_cgroup: true,
+            ..self
+        }
+    }
+
     pub(crate) fn ring_size_max(&self) -> u64 {
         self.journal_size_max.0 + self.journal_size_extra.map_or(0, |it| it.0)
     }
@@ -188,6 +213,7 @@ impl StoreOptions {
             syncs: self.syncs_per_second_max.map(u64::from),
             operations: self.operations_per_second_max.map(u64::from),
             bytes: self.bytes_per_second_max,
+            are_limits_from_cgroup: self.are_limits_from_cgroup,
             write_path_window: self.write_path_window,
         }
     }
@@ -226,9 +252,10 @@ impl Default for StoreOptions {
             bytes_per_second_max: None,
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,
-            write_path_window: Some(WINDOW),
+            write_path_window: Some(PATH_WINDOW),
             syncs_per_second_max: None,
             operations_per_second_max: None,
+            are_limits_from_cgroup: false,
         }
     }
 }
@@ -239,8 +266,8 @@ pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
     file_size.0 / 2
 }
 
-/// Returns the threshold for direct writes on a saturated disk and the usual one, which are 32 KiB
-/// and 512 KiB with the default journal files.
+/// Returns the lowest threshold for direct writes and the usual one, which are 32 KiB and 512 KiB
+/// with the default journal files.
 pub(crate) fn direct_sizes(file_size: ByteCount) -> Range<u64> {
     file_size.0 / 128..file_size.0 / 8
 }

@@ -302,9 +302,9 @@ node_keys! {
     /// all journals stay within what the disk writes in about three seconds.
     journal_size_max: ByteCount = "journal.max.bytes",
         Kind::Integer { min: 4 * MIB, max: BYTES_MAX }, Bytes, Some("67108864");
-    /// Whether a node whose disk is saturated tries to bypass the journal from 32 KiB instead of
-    /// 512 KiB. A trial that gains nothing can lower throughput for a second. With `false`, the
-    /// threshold is always 512 KiB, even on a nearly idle disk, where it is otherwise 1.25 MiB.
+    /// Whether a node whose disk is saturated tries to bypass the journal from 48 KiB instead of
+    /// 512 KiB. A trial that fails can lower throughput for a second. With `false`, the
+    /// threshold is always 512 KiB.
     has_direct_write_trials: bool = "direct.write.trials.enable", Kind::Boolean, None, Some("true");
     /// The memory per shard for record batches that have not yet been written to their segments. If not
     /// set, a node with spare memory and many active partitions raises it, until all shards together
@@ -324,13 +324,13 @@ node_keys! {
     index_cache_max: ByteCount = "index.cache.max.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("8388608");
     /// The reads, writes and syncs per second that each data directory may use. A request counts
-    /// once for each 256 KiB. If not set, the broker finds the limit from the disk's stalls. With 0,
-    /// there is none.
+    /// once for each 256 KiB. If not set, the broker reads the limit from its cgroup or finds it from
+    /// the disk's stalls. With 0, there is none.
     disk_operations_per_second: Option<u32> = "disk.max.operations.per.second",
         Kind::Integer { min: 0, max: COUNT_MAX }, None, None;
     /// The bandwidth that each data directory may use for reads and writes together. If not set, the
-    /// broker finds the limit from the disk's stalls. With 0, there is none. With both this limit
-    /// and one on operations or syncs, the broker never probes the disk.
+    /// broker reads the limit from its cgroup or finds it from the disk's stalls. With 0, there is
+    /// none. With both this limit and one on operations or syncs, the broker never probes for limits.
     disk_bytes_per_second: Option<ByteCount> = "disk.max.bytes.per.second",
         Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, None;
     /// The maximum rate of journal syncs in each data directory. A sync of 128 KiB or more does not

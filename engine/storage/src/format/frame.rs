@@ -391,22 +391,18 @@ impl Frame {
         })
     }
 
-    /// Returns the header for a payload of `size` bytes with the checksum `crc`.
+    /// Returns the header for a payload of `size` bytes with the checksum `crc`. `seed` is the
+    /// chunk's [`Sequence::crc_seed`].
     ///
     /// Panics if the size does not match the entry.
-    pub(crate) fn header(
-        &self,
-        sequence: Sequence,
-        size: usize,
-        crc: u32,
-    ) -> [u8; FRAME_HEADER_SIZE] {
+    pub(crate) fn header(&self, seed: u32, size: usize, crc: u32) -> [u8; FRAME_HEADER_SIZE] {
         let mut raw = self.raw();
         assert_eq!(size, raw.payload_size());
         if size > 0 {
             raw.payload_crc = crc.into();
         }
         // This also covers the payload checksum, and is only valid for this sequence number.
-        raw.crc = checksum(sequence.crc_seed(), &raw, &[]);
+        raw.crc = checksum(seed, &raw, &[]);
         zerocopy::transmute!(raw)
     }
 
@@ -419,7 +415,7 @@ impl Frame {
         target: &'a mut [u8],
     ) -> &'a mut [u8] {
         let payload = payload.collect::<Vec<_>>().concat();
-        let header = self.header(sequence, payload.len(), crc32c::crc32c(&payload));
+        let header = self.header(sequence.crc_seed(), payload.len(), crc32c::crc32c(&payload));
         let bytes = [&header, &payload[..], frame_padding(payload.len())].concat();
         let (frame, rest) = target.split_at_mut(bytes.len());
         frame.copy_from_slice(&bytes);

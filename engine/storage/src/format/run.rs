@@ -65,14 +65,16 @@ impl Sequence {
     /// Returns a checksum seed that is specific to this sequence number, so that bytes written
     /// under another one fail validation.
     pub(crate) fn crc_seed(self) -> u32 {
-        let secret = match self.run.secret {
+        let mut bytes = [0; 28];
+        bytes[16..20].copy_from_slice(&self.run.generation.to_le_bytes());
+        bytes[20..].copy_from_slice(&self.counter.to_le_bytes());
+        match self.run.secret {
             Some(Secret(secret)) if !mutants::is_on(Mutant::ChecksumsWithoutSecret) => {
-                crc32c::crc32c(&secret)
+                bytes[..16].copy_from_slice(&secret);
+                crc32c::crc32c(&bytes)
             }
-            Some(_) | None => 0,
-        };
-        let seed = crc32c::crc32c_append(secret, &self.run.generation.to_le_bytes());
-        crc32c::crc32c_append(seed, &self.counter.to_le_bytes())
+            Some(_) | None => crc32c::crc32c(&bytes[16..]),
+        }
     }
 }
 

@@ -15,11 +15,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use runtime::Piece;
 use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount, Incarnation};
 
-use super::draft::Draft;
+use super::draft::{Draft, Payload};
 use crate::format::{Entry, Extent, Frame, frame_size};
 use crate::state::take_front;
 
@@ -82,11 +81,13 @@ fn split(mut draft: Draft, extent: Extent, position: usize) -> [Option<Draft>; 3
     }
     let size = ByteCount(boundary - extent.position).as_usize();
     let first = (size > 0).then(|| {
-        let payload = take_front(&mut draft.payload, size);
+        let mut rest: VecDeque<_> = std::mem::take(&mut draft.payload).into_iter().collect();
+        let payload = take_front(&mut rest, size).into_iter().collect();
+        draft.payload.extend(rest);
         data(draft.frame.incarnation, extent, payload)
     });
     if let Some(first) = &first {
-        let rest = draft.payload_size();
+        let rest = draft.payload_size() - size;
         // Addition and subtraction are the same for CRCs, so this removes the first bytes.
         draft.crc = record::crc_combine(first.crc, draft.crc, rest);
         draft.frame.entry = Entry::Data(Extent {
@@ -109,11 +110,11 @@ fn padding(extent: Extent, position: usize) -> Option<Draft> {
     let headers_end = position + 2 * header;
     let size = (headers_end + 1).next_multiple_of(block) - headers_end;
     let zeros = Bytes::from_static(&ZEROS).slice(..size);
-    Some(data(NO_LOG, extent, VecDeque::from([zeros.into()])))
+    Some(data(NO_LOG, extent, Payload::from([zeros.into()])))
 }
 
 /// Returns a data frame with a short payload, and the other fields of `extent`.
-pub(super) fn data(incarnation: Incarnation, extent: Extent, payload: VecDeque<Piece>) -> Draft {
+pub(super) fn data(incarnation: Incarnation, extent: Extent, payload: Payload) -> Draft {
     let pieces = || payload.iter().map(|piece| &piece[..]);
     let size = Extent::size_of(pieces().map(<[u8]>::len).sum());
     let entry = Entry::Data(Extent { size, ..extent });
@@ -128,6 +129,8 @@ pub(super) fn data(incarnation: Incarnation, extent: Extent, payload: VecDeque<P
 mod tests {
     use proptest::prelude::*;
     use types::{LeaderEpoch, Offset};
+
+    use runtime::Piece;
 
     use super::*;
     use crate::format::{LogEnd, Run, Secret, Sequence, frame_padding};
@@ -196,14 +199,14 @@ mod tests {
         let mut written = Vec::new();
         for draft in align_where(draft(), Room { start, size }, |_| true) {
             let size = draft.payload_size();
-            written.extend(draft.frame.header(sequence, size, draft.crc));
+            written.extend(draft.frame.header(sequence.crc_seed(), size, draft.crc));
             written.extend([&bytes_of(&draft), frame_padding(size)].concat());
         }
         let golden_bytes = crate::golden::golden("journal_aligned_run_v2.bin", &written);
         let (mut rest, mut read) = (&golden_bytes[..], Vec::new());
         while !rest.is_empty() {
             let (frame, payload, after) = Frame::read(sequence, rest).unwrap();
-            let payload = VecDeque::from([Bytes::copy_from_slice(payload).into()]);
+            let payload = Payload::from([Bytes::copy_from_slice(payload).into()]);
             let crc = 0;
             read.push(Draft {
                 frame,

@@ -4,7 +4,6 @@
 //! skips them. A copy has a header of its own, or the search for damage would take it for a chunk of
 //! the journal that it is in. See docs/formats/journal.md.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +14,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::align::{NO_LOG, data};
 use super::chunk::CHUNK_HEADER_SIZE;
-use super::draft::Draft;
+use super::draft::{Draft, Payload};
 use crate::disk::Offer;
 use crate::format::{Extent, Frame, Run, Sequence, frame_size};
 
@@ -102,7 +101,7 @@ fn frame_without_log(payload: Bytes) -> Draft {
         was_unsynced: false,
         replicated_watermark: None,
     };
-    data(NO_LOG, extent, VecDeque::from([payload.into()]))
+    data(NO_LOG, extent, Payload::from([payload.into()]))
 }
 
 /// Returns the space that a chunk with only these copies takes in its file.
@@ -186,7 +185,9 @@ mod tests {
         let offer = |ChunkCopy { header, frames }| {
             let CopyHeader { owner, counter, .. } = header;
             let sequence = Sequence { run: RUN, counter };
-            let frames = frames.iter().flat_map(|it| it.0.header(sequence, 0, 0));
+            let frames = frames
+                .iter()
+                .flat_map(|it| it.0.header(sequence.crc_seed(), 0, 0));
             let offered = CopyHeader {
                 acknowledged: 8,
                 ..header
@@ -204,7 +205,9 @@ mod tests {
 
     fn written() -> Vec<u8> {
         let draft = draft();
-        let header = draft.frame.header(HERE, draft.payload_size(), draft.crc);
+        let header = draft
+            .frame
+            .header(HERE.crc_seed(), draft.payload_size(), draft.crc);
         [&header[..], &draft.payload[0][..]].concat()
     }
 

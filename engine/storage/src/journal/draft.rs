@@ -1,27 +1,38 @@
 //! Builds a log's frames for a round from its pending control entries and its tail.
 
-use std::collections::VecDeque;
 use std::rc::Rc;
 
 use runtime::{Piece, Sender};
-use types::Offset;
+use smallvec::SmallVec;
+use types::{ByteCount, Offset};
 
-use crate::format::{Entry, Frame, frame_size};
+use crate::format::{Entry, FRAME_HEADER_SIZE, Frame, frame_size};
 use crate::mutants::{self, Mutant};
 use crate::state::{LogCore, LogState};
+
+/// The batches of a frame. Among many logs, most have one.
+pub(crate) type Payload = SmallVec<Piece, 1>;
 
 /// A frame to be written, with its payload.
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) frame: Frame,
-    pub(crate) payload: VecDeque<Piece>,
+    pub(crate) payload: Payload,
     /// The checksum of the payload.
     pub(crate) crc: u32,
 }
 
 impl Draft {
     pub(super) fn payload_size(&self) -> usize {
-        self.payload.iter().map(|piece| piece.len()).sum()
+        match self.frame.entry {
+            Entry::Data(extent) => ByteCount(extent.size.into()).as_usize(),
+            _ => 0,
+        }
+    }
+
+    pub(super) fn header(&self, seed: u32) -> [u8; FRAME_HEADER_SIZE] {
+        let size = self.payload.iter().map(|it| it.len()).sum();
+        self.frame.header(seed, size, self.crc)
     }
 
     /// Returns the size of the frame in its chunk.
@@ -36,6 +47,8 @@ pub(crate) struct Staged {
     pub(crate) core: Rc<LogCore>,
     /// The journal has all of the log below this offset.
     pub(crate) end: Offset,
+    /// The bytes of the batches, including those that were written directly.
+    pub(crate) size: u64,
     /// The log's truncation count when the frames were staged.
     pub(crate) truncations: u32,
     /// The waiters for control entries in this round.
@@ -83,7 +96,7 @@ pub(crate) fn take(
     }
     let state = &mut *core.state.borrow_mut();
     let incarnation = core.id.incarnation;
-    let (mut done, mut barriers) = (Vec::new(), 0);
+    let (mut done, mut barriers, mut size) = (Vec::new(), 0, 0);
     let before = drafts.len();
     let left = loop {
         let (entry, payload) = if let Some(index) = next_control(state) {
@@ -93,7 +106,7 @@ pub(crate) fn take(
             let control = state.controls.remove(index).expect("it was just found");
             done.push(control.done);
             barriers += usize::from(control.entry.is_barrier());
-            (control.entry, VecDeque::new())
+            (control.entry, Payload::new())
         } else if state.offsets.staged() == state.offsets.end() {
             assert!(
                 state.controls.is_empty(),
@@ -104,7 +117,7 @@ pub(crate) fn take(
             if !budget.take(0) {
                 break Left::More;
             }
-            (entry, VecDeque::new())
+            (entry, Payload::new())
         } else if state.offsets.staged() >= state.due_to {
             break Left::Nothing;
         } else if goes_direct(state, direct_size_min) {
@@ -116,6 +129,9 @@ pub(crate) fn take(
             }
         };
         stage(state, &entry);
+        if let Entry::Data(extent) | Entry::Direct { extent, .. } = entry {
+            size += u64::from(extent.size);
+        }
         let frame = Frame { incarnation, entry };
         let batches = payload.iter().map(|batch| &batch[..]);
         let crc = batches.fold(0, record::crc_append_batch);
@@ -132,6 +148,7 @@ pub(crate) fn take(
     let staged = Staged {
         core: Rc::clone(core),
         end: state.offsets.staged(),
+        size,
         truncations: state.truncations,
         done,
         barriers,
@@ -199,8 +216,8 @@ fn direct_entry(state: &LogState) -> Option<Entry> {
 }
 
 /// Takes as many consecutive batches from `staged` on as fit.
-fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, VecDeque<Piece>)> {
-    let (mut payload, mut size) = (VecDeque::new(), 0);
+fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, Payload)> {
+    let (mut payload, mut size) = (Payload::new(), 0);
     let fitting = state.unstaged_run().take_while(|batch| {
         let more = batch.bytes.len();
         let fits = match size {
@@ -209,7 +226,7 @@ fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, VecDeque<Pi
         };
         if fits {
             size += more;
-            payload.push_back(batch.bytes.clone());
+            payload.push(batch.bytes.clone());
         }
         fits
     });

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use runtime::{AlignedBuffer, Gather, WriteBuffer};
+use smallvec::SmallVec;
 use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
 
@@ -20,6 +21,9 @@ const CHUNK_SIZE_MAX: usize = 1024 * 1024;
 
 /// The room that the first log of a chunk leaves for small appends, even if that exceeds the maximum.
 const SMALL_ROOM: usize = 32 * 1024;
+
+/// A chunk starts with room for up to this many logs.
+const EXPECTED_LOGS_MAX: usize = 256;
 
 /// The most that a log of [`Logs::Tiny`] has waiting.
 const TINY_SIZE_MAX: usize = 2 * 1024;
@@ -96,12 +100,12 @@ pub(super) fn collect(shared: &Shared, journal: &Journal, room: u64, logs: Logs)
         size: room.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
         first_size: room,
     };
-    let mut chunk = Chunk {
-        drafts: Vec::new(),
-        staged: Vec::new(),
-    };
     let pending = &shared.queues.pending;
     let (waiting, mut unfinished) = (pending.len(), Vec::new());
+    let mut chunk = Chunk {
+        drafts: Vec::with_capacity(waiting.min(EXPECTED_LOGS_MAX)),
+        staged: Vec::with_capacity(waiting.min(EXPECTED_LOGS_MAX)),
+    };
     let next = || match logs {
         Logs::All => pending.take(),
         Logs::Small | Logs::Tiny => pending.take_if(|it| is_among(it, logs)),
@@ -188,8 +192,9 @@ pub(super) fn build(
     let slot = journal.allocate(ByteCount::from(length).0, start);
     let mut header = [0; CHUNK_HEADER_SIZE];
     slot.header(length, drafts.len()).write(&mut header);
-    let header_of = |it: &Draft| it.frame.header(slot.sequence, it.payload_size(), it.crc);
-    let headers: Vec<_> = drafts.iter().map(header_of).collect();
+    let seed = slot.sequence.crc_seed();
+    let header_of = |it: &Draft| it.header(seed);
+    let headers: SmallVec<_, 2> = drafts.iter().map(header_of).collect();
     let mut gather = Gather::with_capacity(2 + 3 * drafts.len());
     gather.copy(before);
     gather.copy(&header);

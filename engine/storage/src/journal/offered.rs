@@ -80,10 +80,10 @@ impl Offered {
         let mut header = [0; CHUNK_HEADER_SIZE];
         slot.header(length, chunk.drafts.len()).write(&mut header);
         self.bytes.extend(header);
-        let frames_start = self.bytes.len();
+        let (frames_start, seed) = (self.bytes.len(), slot.sequence.crc_seed());
         for draft in &chunk.drafts {
             let size = draft.payload_size();
-            (self.bytes).extend(draft.frame.header(slot.sequence, size, draft.crc));
+            (self.bytes).extend(draft.header(seed));
             for piece in &draft.payload {
                 self.bytes.extend_from_slice(piece);
             }

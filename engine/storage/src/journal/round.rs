@@ -250,6 +250,7 @@ impl Rounds {
             && self.shared.writes.expects_direct_frames()
         {
             let linger = Linger::for_direct_writes(runtime::now());
+            backlog.wake_for_payload();
             self.linger(linger, std::future::pending()).await;
             backlog.hurry();
         }
@@ -472,11 +473,14 @@ impl Rounds {
     /// entries.
     fn complete(&self, staged: Vec<Staged>) {
         let queues = &self.shared.queues;
+        let now = runtime::coarse_now();
         for staged in staged {
-            staged
-                .core
-                .journaled(staged.end, staged.truncations, Synced::Yes);
-            staged.core.state.borrow_mut().spooled.barriers -= staged.barriers;
+            (staged.core).journaled(staged.end, staged.truncations, Synced::Yes);
+            {
+                let state = &mut *staged.core.state.borrow_mut();
+                state.spooled.barriers -= staged.barriers;
+                state.direct.in_flight = (staged.size + state.unstaged_size(), now);
+            }
             queues.spool.settle(&staged.core);
             self.shared.tails.enqueue_by_size(queues, &staged.core);
             for done in staged.done {

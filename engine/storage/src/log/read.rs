@@ -278,8 +278,9 @@ impl Log {
             if range.size_max == 0 && !result.chunks.is_empty() {
                 return Ok(result);
             }
-            self.load().await?;
-            let read = read_range(&self.shared, &self.core, next, range).await;
+            // Boxed, so that a read from memory does not copy these large futures.
+            Box::pin(self.load()).await?;
+            let read = Box::pin(read_range(&self.shared, &self.core, next, range)).await;
             if next < self.core.state.borrow().offsets.durable_start() {
                 // The records were deleted meanwhile, and the remaining ones do not continue those
                 // already read.

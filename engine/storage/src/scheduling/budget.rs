@@ -7,7 +7,7 @@ use std::time::Duration;
 use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
 use super::bucket::{Bucket, Class};
-use super::estimator::{Context, Estimator, LIGHT_SIZE_MAX, SMALL_SIZE_MAX};
+use super::estimator::{Context, Estimator, SMALL_SIZE_MAX};
 use super::lazy::{LazyWork, Patience};
 use super::limits::{Resource, Settings, TRIAL_WINDOWS, WINDOW, rate, time_for};
 use super::pace::{LINGER_BYTES_MAX, Linger, Pacer, Round};
@@ -40,9 +40,8 @@ pub(crate) struct DiskBudget {
     window_size: u64,
     window_written: u64,
     peak_bytes_per_second: u64,
-    /// The times until which the disk counts as having small appends, and many bytes.
+    /// The time until which the disk counts as having small appends.
     small_until: Monotonic,
-    heavy_until: Monotonic,
     /// The latest start that other work has been given, and the start of the last round.
     work_at: Monotonic,
     round_at: Monotonic,
@@ -55,7 +54,7 @@ impl DiskBudget {
         if self.settings != settings {
             *self = Self {
                 settings,
-                estimator: Estimator::new(settings.stated()),
+                estimator: Estimator::new(settings.stated(), settings.are_limits_from_cgroup),
                 path: WritePath::new(settings.write_path_window, settings.known_disk()),
                 ..Self::default()
             };
@@ -75,7 +74,8 @@ impl DiskBudget {
         self.estimator.add_use(Resource::Syncs, 1);
         self.used_at = Some(now);
         self.lazy.add_journal_write(now, size);
-        self.pacer.begin(now, size, self.sync_interval());
+        let is_stated = self.estimator.is_stated(Resource::Syncs);
+        self.pacer.begin(now, size, self.sync_interval(), is_stated);
         InFlight {
             _count: Arc::clone(&self.rounds),
         }
@@ -86,6 +86,7 @@ impl DiskBudget {
         if has_small_appends(round) {
             self.small_until = now.after(WINDOW * TRIAL_WINDOWS);
         }
+        (self.path).add_round(now.since(round.began), self.estimator.least_time());
         self.end_write(write, now, Pass::Journal, round.size);
         self.pacer.end(round, self.sync_interval());
         let context = Context {
@@ -113,7 +114,8 @@ impl DiskBudget {
         self.advance(now, size);
         let mut start = now;
         for (resource, amount) in amounts_for(size) {
-            if let Some((bucket, cost)) = self.charge(resource, amount) {
+            self.estimator.add_use(resource, amount);
+            if let Some((bucket, cost)) = self.cost_of(resource, class, amount) {
                 let allowed_at = bucket.admit(now, class, cost);
                 start = start.max(allowed_at);
                 if allowed_at > now {
@@ -160,7 +162,7 @@ impl DiskBudget {
     /// Withdraws a piece that has been admitted and has not reached its start time.
     pub(crate) fn cancel(&mut self, class: Class, size: u64) {
         for (resource, amount) in amounts_for(size) {
-            if let Some((bucket, cost)) = self.cost_of(resource, amount) {
+            if let Some((bucket, cost)) = self.cost_of(resource, class, amount) {
                 bucket.cancel(class, cost);
             }
         }
@@ -215,14 +217,6 @@ impl DiskBudget {
         self.path.lowered_size_min()
     }
 
-    /// Returns whether a large write to the journal would neither delay small appends nor take
-    /// bandwidth that is needed.
-    pub(crate) fn is_light(&self, now: Monotonic) -> bool {
-        let is_slow = |limit| limit < rate(LIGHT_SIZE_MAX, WINDOW);
-        now >= self.small_until.max(self.heavy_until)
-            && !self.limit(Resource::Bytes).is_some_and(is_slow)
-    }
-
     /// Returns a stated or found limit per second, if there is one.
     pub(crate) fn limit(&self, resource: Resource) -> Option<u64> {
         self.estimator.limit(resource)
@@ -230,8 +224,7 @@ impl DiskBudget {
 
     /// Returns the limit on bandwidth, or else the most that the disk has been seen to write.
     pub(crate) fn peak_bytes_per_second(&self) -> u64 {
-        self.limit(Resource::Bytes)
-            .unwrap_or(self.peak_bytes_per_second)
+        (self.estimator.disk_limit(Resource::Bytes)).unwrap_or(self.peak_bytes_per_second)
     }
 
     fn sync_interval(&self) -> Duration {
@@ -242,7 +235,8 @@ impl DiskBudget {
     fn add_journal_cost(&mut self, now: Monotonic, operations: u64, size: u64) {
         self.advance(now, size);
         for (resource, amount) in [(Resource::Operations, operations), (Resource::Bytes, size)] {
-            if let Some((bucket, cost)) = self.charge(resource, amount)
+            self.estimator.add_use(resource, amount);
+            if let Some((bucket, cost)) = self.cost_of(resource, Class::Write, amount)
                 && !mutants::is_on(Mutant::JournalNotCharged)
             {
                 bucket.add_journal_write(now, cost);
@@ -250,13 +244,14 @@ impl DiskBudget {
         }
     }
 
-    /// Counts operations or bytes. If they are limited, returns their bucket and their cost.
-    fn charge(&mut self, resource: Resource, amount: u64) -> Option<(&mut Bucket, Duration)> {
-        self.estimator.add_use(resource, amount);
-        self.cost_of(resource, amount)
-    }
-
-    fn cost_of(&mut self, resource: Resource, amount: u64) -> Option<(&mut Bucket, Duration)> {
+    /// If the operations or bytes of this class are limited, returns their bucket and their cost.
+    fn cost_of(
+        &mut self,
+        resource: Resource,
+        class: Class,
+        amount: u64,
+    ) -> Option<(&mut Bucket, Duration)> {
+        let is_charged = class != Class::Read || self.estimator.disk_limit(resource).is_some();
         let limit = self.limit(resource);
         let bucket = if resource == Resource::Bytes {
             &mut self.bytes
@@ -270,7 +265,7 @@ impl DiskBudget {
         };
         // Even a limit that lacks its unit lets a piece pass every second.
         let cost = time_for(amount, limit).min(WINDOW * TRIAL_WINDOWS);
-        (amount > 0).then_some((bucket, cost))
+        (amount > 0 && is_charged).then_some((bucket, cost))
     }
 
     /// A probe and a trial of direct writes would spoil each other's measurement.
@@ -298,9 +293,6 @@ impl DiskBudget {
             }
         }
         self.window_size += size;
-        if self.window_size > LIGHT_SIZE_MAX {
-            self.heavy_until = now.after(WINDOW * TRIAL_WINDOWS);
-        }
         let activity = Activity {
             is_writing: count(&self.rounds) + count(&self.writes) > 0,
             is_probing: self.estimator.probed(now).is_some(),

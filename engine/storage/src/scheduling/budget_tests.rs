@@ -225,7 +225,8 @@ fn small_appends_are_recognized_in_a_round_of_many_shards() {
             ..round(0, 100, MIB / 16)
         };
         budget.end_round(write, round);
-        assert_eq!(budget.is_light(at(100)), !is_small);
+        let _writes = [budget.begin_write(at(100)), budget.begin_write(at(100))];
+        assert_eq!(budget.piece_size(at(100), MIB) < MIB, is_small);
     }
 }
 
@@ -350,6 +351,24 @@ fn the_scarcer_of_two_stated_limits_decides() {
         };
         assert_eq!(pieces_of(settings, [(Class::Write, 100)])[0] / 10, expected);
     }
+}
+
+#[test]
+fn a_cgroup_limits_no_reads_and_hides_no_lower_limit_of_the_disk() {
+    let cgroup = |mib| Settings {
+        bytes: Some(mib * MIB),
+        are_limits_from_cgroup: true,
+        ..Settings::default()
+    };
+    let tasks = [(Class::Write, 100), (Class::Read, 100)];
+    assert_eq!(
+        pieces_of(cgroup(100), tasks).map(|it| it / 10),
+        [400, 10_000]
+    );
+    let mut budget = DiskBudget::default();
+    budget.configure(cgroup(10_000));
+    let (_, latencies) = run_with(&mut budget, queue(125), 100, MIB);
+    assert!(latencies[latencies.len() * 99 / 100] < 16_000);
 }
 
 #[test]

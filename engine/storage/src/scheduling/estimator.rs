@@ -55,7 +55,7 @@ const LONG_STALL_WAIT_MAX: Duration = Duration::from_secs(64);
 pub(super) const SMALL_SIZE_MAX: u64 = 32 * 1024;
 
 /// A window with no more bytes is far below the bandwidth of any disk.
-pub(super) const LIGHT_SIZE_MAX: u64 = 8 * 1024 * 1024;
+const LIGHT_SIZE_MAX: u64 = 8 * 1024 * 1024;
 
 /// What the rest of the budget knows at the end of a round.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +68,8 @@ pub(super) struct Context {
 #[derive(Debug, Default)]
 pub(super) struct Estimator {
     stated: PerResource<Option<u64>>,
+    /// A cgroup's limits say nothing about the disk, so lower ones are still found.
+    ceilings: PerResource<Option<u64>>,
     found: PerResource<Option<Found>>,
     backoffs: PerResource<Backoff>,
     /// The limit that was raised last, and the time until which stalls are attributed to that.
@@ -185,15 +187,24 @@ impl Stalls {
 }
 
 impl Estimator {
-    pub(super) fn new(stated: PerResource<Option<u64>>) -> Self {
-        Self {
-            stated,
-            ..Self::default()
-        }
+    pub(super) fn new(limits: PerResource<Option<u64>>, are_ceilings: bool) -> Self {
+        let mut new = Self::default();
+        *(if are_ceilings {
+            &mut new.ceilings
+        } else {
+            &mut new.stated
+        }) = limits;
+        new
     }
 
     /// Returns a limit per second, if there is one. It is never zero.
     pub(super) fn limit(&self, resource: Resource) -> Option<u64> {
+        let limits = [self.disk_limit(resource), self.ceilings[resource]];
+        limits.into_iter().flatten().min()
+    }
+
+    /// The same without a cgroup's limit.
+    pub(super) fn disk_limit(&self, resource: Resource) -> Option<u64> {
         let found = self.found[resource].map(|it| it.rate);
         self.stated[resource].or(found).filter(|&it| it > 0)
     }
@@ -205,6 +216,10 @@ impl Estimator {
     /// Returns the time for which one piece of other work may delay a round without stalling it.
     pub(super) fn piece_time(&self) -> Duration {
         STALL_MIN.max(self.usual_time * STALL_FACTOR / 2)
+    }
+
+    pub(super) fn least_time(&self) -> Duration {
+        self.least_time.unwrap_or(STALL_MIN * STALL_FACTOR)
     }
 
     /// Returns the limit that is being probed.
@@ -267,10 +282,7 @@ impl Estimator {
         // Parallel rounds report the same stall.
         let took = round.ended.since(began.max(self.last_stall_ended));
         let own_time = round.ended.since(round.began);
-        let least_time = self
-            .least_time
-            .unwrap_or(STALL_MIN * STALL_FACTOR)
-            .min(own_time);
+        let least_time = self.least_time().min(own_time);
         self.least_time = Some(least_time);
         let stall_min = if context.is_beside_work {
             // A round may queue behind two pieces.
@@ -367,7 +379,7 @@ impl Estimator {
             }
         } else if context.has_small_appends {
             // A disk may lack operations as well as bandwidth.
-            if self.limit(cause).is_none() || !self.limit_syncs(now, &stalls) {
+            if self.disk_limit(cause).is_none() || !self.limit_syncs(now, &stalls) {
                 self.limit_work(now, cause, &stalls);
             }
         }

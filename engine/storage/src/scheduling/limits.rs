@@ -70,6 +70,7 @@ pub(crate) struct Settings {
     pub(crate) syncs: Option<u64>,
     pub(crate) operations: Option<u64>,
     pub(crate) bytes: Option<u64>,
+    pub(crate) are_limits_from_cgroup: bool,
     /// The window for choosing the write path, or `None` if the choice is fixed.
     pub(crate) write_path_window: Option<Duration>,
 }

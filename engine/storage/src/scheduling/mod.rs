@@ -29,6 +29,6 @@ pub(crate) use budget::{DiskBudget, OPERATION_SIZE};
 pub(crate) use estimator::STALL_MIN;
 pub(crate) use forecast::Forecast;
 pub(crate) use lazy::Patience;
-pub(crate) use limits::{Resource, Settings, WINDOW};
+pub(crate) use limits::{Resource, Settings};
 pub(crate) use pace::{GATHERING_MAX, LINGER_BYTES_MAX, Linger, Pacer, Round};
-pub(crate) use write_path::Pass;
+pub(crate) use write_path::{PATH_WINDOW, Pass};

@@ -1,13 +1,13 @@
 //! Decides when a round starts: at once while the journal has idle time, and after a short linger
-//! once it has none or has reached a limit on syncs (decision 0021).
+//! once it has none or has reached a limit on syncs (decision 0031).
 //!
 //! A round costs the same whether it carries one batch or a hundred: a write, a sync, two wake-ups,
 //! and on a virtual machine the host's work for them, which runs on the same cores. The *load* is
 //! the number of appends that arrive in the time of one round. That time includes the wait for the
 //! shard, so the load rises when either the disk or the shard runs out of idle time.
 //!
-//! As the load rises, a token bucket spaces the rounds out. A journal without a token lingers until
-//! the next is added, or until as many appends are waiting as at the end of the last round. Clients
+//! As the load rises, the rounds are spaced out. A journal lingers until its interval
+//! has passed, or until as many appends are waiting as at the end of the last round. Clients
 //! that wait for a response before they send again are thus never delayed for each other.
 
 use std::time::Duration;
@@ -16,19 +16,19 @@ use types::Monotonic;
 
 use super::limits::{WINDOW, earlier};
 
-/// The interval between tokens is one round time for each unit of load above this. Small rounds do
+/// The interval between rounds is one round time for each unit of load above this. Small rounds do
 /// not overlap, so lingering begins at a load of one more, where the journal is idle 2% of the time.
 const FREE_LOAD: u32 = 2;
 
-/// The longest interval between tokens, in round times, unless the shard is busy.
+/// The longest interval between rounds, in round times, unless the shard is busy.
 const INTERVAL_FACTOR_MAX: u32 = 4;
 
 /// The same as a time, which never delays a journal that syncs 1,000 times a second unless its shard
 /// is busy. On a slow disk, appends accumulate during the sync anyway.
 pub(super) const INTERVAL_MAX: Duration = Duration::from_micros(950);
 
-/// The size of a bucket: the number of back-to-back rounds after a pause.
-const BURST_ROUNDS: u32 = 8;
+/// A stated limit is an average. After a pause, it allows this many rounds more, as a transaction needs.
+const STATED_CREDIT: u32 = 7;
 
 /// A new measurement has a weight of one in this many in the moving averages.
 const SMOOTHING: u32 = 16;
@@ -87,7 +87,7 @@ impl Linger {
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
     /// The times from which the load and the limit on syncs allow the next round.
-    next_token_at: Monotonic,
+    paced_to: Monotonic,
     allowed_at: Monotonic,
     last_began: Monotonic,
     /// The moving average of the round time.
@@ -114,9 +114,9 @@ impl Pacer {
             self.clients.count()
         };
         let (until, count) = if self.is_limited(now) && waiting < count {
-            (self.allowed_at.max(self.next_token_at), count)
-        } else if now < self.next_token_at && waiting < self.expected {
-            (self.next_token_at, self.expected)
+            (self.allowed_at.max(self.paced_to), count)
+        } else if now < self.paced_to && waiting < self.expected {
+            (self.paced_to, self.expected)
         } else {
             return None;
         };
@@ -129,17 +129,18 @@ impl Pacer {
     }
 
     /// Charges the limit on syncs, which allows a round every `interval`.
-    pub(super) fn begin(&mut self, now: Monotonic, size: u64, interval: Duration) {
-        // Large rounds do not wait for their tokens, so their debt would have no bound.
+    pub(super) fn begin(&mut self, now: Monotonic, size: u64, interval: Duration, is_stated: bool) {
+        let credit = interval * STATED_CREDIT * u32::from(is_stated);
+        // Large rounds do not wait for their turn, so their debt would have no bound.
         if size < LINGER_BYTES_MAX || !self.is_limited(now) {
-            self.allowed_at = take_token(self.allowed_at, now, interval);
+            self.allowed_at = self.allowed_at.max(earlier(now, credit)).after(interval);
         }
     }
 
     pub(crate) fn end(&mut self, round: Round, interval: Duration) {
         let Round { began, carried, .. } = round;
         if round.size < LINGER_BYTES_MAX && round.due.is_none_or(|due| began < due) {
-            // Later rounds must not pay for a long series of early ones, so those return their tokens.
+            // Later rounds must not pay for a long series of early ones, so those are not charged.
             let kept = self.allowed_at.min(round.ended.after(interval * 2));
             self.allowed_at = earlier(self.allowed_at, interval).max(kept);
         }
@@ -154,8 +155,7 @@ impl Pacer {
         self.asleep = smooth(self.asleep, round.asleep.min(WINDOW));
         let weight = u64::from(SMOOTHING);
         self.appends = (self.appends * (weight - 1) + carried * 1000) / weight;
-        // The bucket never goes below empty, because a round only starts early for a good reason.
-        self.next_token_at = take_token(self.next_token_at.min(began), began, self.interval());
+        self.paced_to = began.after(self.interval());
     }
 
     fn interval(&self) -> Duration {
@@ -173,14 +173,9 @@ impl Pacer {
     }
 }
 
-/// Returns the time of the token after the one that is available from `at`.
-fn take_token(at: Monotonic, now: Monotonic, interval: Duration) -> Monotonic {
-    at.max(earlier(now, interval * (BURST_ROUNDS - 1)))
-        .after(interval)
-}
-
 pub(super) fn smooth(average: Duration, sample: Duration) -> Duration {
-    (average * (SMOOTHING - 1) + sample) / SMOOTHING
+    let sum = average.as_nanos() * u128::from(SMOOTHING - 1) + sample.as_nanos();
+    Duration::from_nanos(u64::try_from(sum / u128::from(SMOOTHING)).unwrap_or(u64::MAX))
 }
 
 /// Estimates how many appends can be waiting at once. If that many are, their clients may all be

@@ -1,23 +1,29 @@
-//! Decides for a whole disk whether batches of medium size bypass the journal (decision 0031).
+//! Decides for a whole disk whether streams of batches bypass the journal (decision 0031).
 //!
 //! The journal writes every byte twice but needs few operations, and a direct write is the
-//! opposite. Which is faster depends on whether the disk runs out of bandwidth or of operations
-//! first. If both limits are stated, that is arithmetic. Otherwise a saturated disk tries a lower
-//! threshold, and keeps it only if clearly more data gets through.
+//! opposite. Streams are written directly once the disk is the limit. A disk may run out of
+//! operations instead, so the journal takes over again if less data gets through.
 
 use std::time::Duration;
 
 use types::Monotonic;
 
+use super::estimator::SMALL_SIZE_MAX;
 use super::limits::{Backoff, KnownDisk, TRIAL_WINDOWS, rate};
 
 /// The disk is saturated from this percentage of its time or its stated bandwidth. Producers that
 /// wait for their responses leave even a saturated disk idle for part of the time.
 const SATURATED_PERCENT: u64 = 75;
 
-/// Direct writes must reach this percentage of the journal's rate or capacity. They cost more CPU,
-/// and a limit on bandwidth gives nearly 200.
-const GAIN_PERCENT: u64 = 130;
+/// The window over which the disk is measured.
+pub(crate) const PATH_WINDOW: Duration = Duration::from_millis(250);
+
+/// Its rounds also take this many times as long as the fastest. Otherwise they wait for the disk's
+/// latency, which a direct write pays three times.
+const QUEUED_FACTOR: u32 = 3;
+
+/// Direct writes must store this percentage of what the journal did.
+const KEPT_PERCENT: u64 = 90;
 
 /// A new baseline slows producers down for a moment, so it is left out unless the disk is this busy.
 const REMEASURED_PERCENT: u64 = 90;
@@ -55,7 +61,7 @@ pub(super) struct WritePath {
     backoff: Backoff,
 }
 
-/// The number of windows in a row without a gain, and the total number with one.
+/// The number of windows in a row that stored too little, and the total number of the others.
 #[derive(Clone, Copy, Debug, Default)]
 struct Direct {
     misses: u32,
@@ -70,6 +76,10 @@ struct Sample {
     length: Duration,
     /// The time during which a write was in flight.
     busy: Duration,
+    /// The number of rounds, their time, and what they would have taken on an idle disk.
+    rounds: u64,
+    round_time: Duration,
+    idle_time: Duration,
     /// The bytes of each pass.
     journal: u64,
     write_out: u64,
@@ -80,7 +90,6 @@ struct Sample {
 impl Sample {
     fn add(&mut self, other: Self) {
         self.length += other.length;
-        self.busy += other.busy;
         self.journal += other.journal;
         self.write_out += other.write_out;
         self.direct += other.direct;
@@ -106,13 +115,9 @@ impl Sample {
         drained * 100 > self.written() * (100 - SATURATED_PERCENT)
     }
 
-    /// Returns whether this sample stored more than `percent` of the baseline's bytes, per unit of
-    /// the given kind of time.
-    fn exceeds(self, baseline: Self, percent: u64, time: fn(Self) -> Duration) -> bool {
-        let scaled = |sample: Self, other: Self, percent: u64| {
-            u128::from(sample.stored()) * time(other).as_micros() * u128::from(percent)
-        };
-        scaled(self, baseline, 100) > scaled(baseline, self, percent)
+    /// Returns whether this sample stored more than `percent` of the baseline's bytes per second.
+    fn exceeds(self, baseline: Self, percent: u64) -> bool {
+        rate(self.stored(), self.length) * 100 > rate(baseline.stored(), baseline.length) * percent
     }
 }
 
@@ -149,6 +154,12 @@ impl WritePath {
         }
     }
 
+    pub(super) fn add_round(&mut self, took: Duration, fastest: Duration) {
+        self.sample.rounds += 1;
+        self.sample.round_time += took;
+        self.sample.idle_time += fastest;
+    }
+
     pub(super) fn advance(&mut self, now: Monotonic, activity: Activity) {
         let passed = now.since(self.counted_to);
         // Shards may report out of order.
@@ -179,21 +190,23 @@ impl WritePath {
     }
 
     fn is_saturated(&self, sample: Sample) -> bool {
-        if sample.fill > sample.written() / 2 {
+        // Small rounds do not lack bandwidth, and any later load would exceed their baseline.
+        if sample.fill > sample.written() / 2 || sample.journal < sample.rounds * SMALL_SIZE_MAX {
             return false;
         }
-        let Some(disk) = self.known else {
-            return sample.is_busy(SATURATED_PERCENT);
-        };
-        rate(sample.written(), sample.length) >= disk.bytes_per_second / 100 * SATURATED_PERCENT
+        let written = rate(sample.written(), sample.length);
+        let is_queued = sample.round_time >= sample.idle_time * QUEUED_FACTOR;
+        (is_queued && sample.is_busy(SATURATED_PERCENT))
+            || (self.known)
+                .is_some_and(|it| written >= it.bytes_per_second / 100 * SATURATED_PERCENT)
     }
 
     /// Judges a window of direct writes. Returns `None` if the journal takes over again.
     fn judge(&mut self, mut direct: Direct, sample: Sample, window: Duration) -> Option<Direct> {
         let now = self.counted_to;
         let is_trial = self.is_on_trial();
-        let misses_max = TRIAL_WINDOWS * if is_trial { 1 } else { 2 };
-        if self.shows_gain(sample) {
+        let misses_max = TRIAL_WINDOWS * if is_trial { 2 } else { 4 };
+        if sample.exceeds(self.baseline, KEPT_PERCENT) {
             direct.misses = 0;
             direct.gains = direct.gains.saturating_add(1);
         } else if !sample.is_draining() {
@@ -208,8 +221,7 @@ impl WritePath {
         if is_trial {
             self.backoff.fail(now, window);
             // A trial that has slowed a busy disk down counts twice.
-            let is_slower = !sample.exceeds(self.baseline, 100, |it| it.length);
-            if is_slower && sample.is_busy(SATURATED_PERCENT) {
+            if sample.is_busy(SATURATED_PERCENT) {
                 self.backoff.fail(now, window);
             }
         } else {
@@ -217,28 +229,11 @@ impl WritePath {
         }
         None
     }
-
-    /// Returns whether direct writes stored clearly more than the journal did, or a load that would
-    /// saturate the journal with clearly less of the disk.
-    fn shows_gain(&self, sample: Sample) -> bool {
-        let has_rate = |percent| sample.exceeds(self.baseline, percent, |it| it.length);
-        if self.known.is_some() {
-            return has_rate(SATURATED_PERCENT);
-        }
-        let load = if self.is_on_trial() {
-            100
-        } else {
-            SATURATED_PERCENT
-        };
-        let has_capacity = sample.exceeds(self.baseline, GAIN_PERCENT, |it| it.busy);
-        has_rate(GAIN_PERCENT) || (has_capacity && has_rate(load))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scheduling::limits::WINDOW;
 
     /// A disk that stores `journal` or `direct` MB/s, depending on the path.
     struct Disk {
@@ -246,6 +241,8 @@ mod tests {
         now: Monotonic,
         journal: u64,
         direct: u64,
+        /// How many times as long as on the idle disk a round takes.
+        queueing: u32,
     }
 
     fn activity(is_writing: bool) -> Activity {
@@ -258,10 +255,11 @@ mod tests {
     impl Disk {
         fn new(journal: u64, direct: u64) -> Self {
             Self {
-                path: WritePath::new(Some(WINDOW), None),
+                path: WritePath::new(Some(PATH_WINDOW), None),
                 now: Monotonic::ZERO,
                 journal,
                 direct,
+                queueing: QUEUED_FACTOR,
             }
         }
 
@@ -285,6 +283,7 @@ mod tests {
                 self.path.advance(self.now, activity(false));
                 let size = passes * stored * 10_000;
                 self.path.add(pass, size);
+                self.path.add_round(busy, busy / self.queueing);
                 self.path.advance(self.now.after(busy), activity(true));
                 self.now = self.now.after(Duration::from_millis(10));
                 direct_steps += u64::from(is_direct);
@@ -295,22 +294,34 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_lacks_bandwidth_is_written_directly_within_two_seconds() {
+    fn a_disk_that_lacks_bandwidth_is_written_directly_within_a_second() {
         let mut disk = Disk::new(65, 125);
-        assert_eq!(disk.run(1_000, 2).1, 1);
+        assert_eq!(disk.run(1_000, 1).1, 1);
         assert_eq!(disk.run(1_000, 60), (100, 0));
-        // The baseline is measured again about every four minutes.
+        // The baseline is measured again from time to time.
         assert_eq!(disk.run(1_000, 600).0, 99);
     }
 
     #[test]
-    fn direct_writes_that_gain_too_little_are_rarely_tried() {
-        for direct in [27, 70, 80] {
+    fn direct_writes_that_store_less_are_rarely_tried() {
+        for direct in [27, 55] {
             let mut disk = Disk::new(65, direct);
             let (percent, switches) = disk.run(1_000, 600);
             assert!(percent <= 1, "{direct}: {percent}");
             assert!((2..=24).contains(&switches), "{direct}: {switches}");
         }
+    }
+
+    #[test]
+    fn a_disk_whose_rounds_only_wait_for_its_latency_keeps_the_journal() {
+        let mut disk = Disk::new(65, 125);
+        disk.queueing = QUEUED_FACTOR - 1;
+        assert_eq!(disk.run(1_000, 600), (0, 0));
+    }
+
+    #[test]
+    fn a_disk_that_is_busy_with_small_rounds_keeps_the_journal() {
+        assert_eq!(Disk::new(1, 125).run(1_000, 600), (0, 0));
     }
 
     #[test]
@@ -348,13 +359,13 @@ mod tests {
     fn a_trial_waits_until_the_tails_are_written_out() {
         let mut disk = Disk::new(65, 125);
         while !disk.is_direct() {
-            disk.now = disk.now.after(WINDOW);
-            disk.path.add(Pass::Journal, 62_000_000);
+            disk.now = disk.now.after(PATH_WINDOW);
+            disk.path.add(Pass::Journal, 31_000_000);
             disk.path.advance(disk.now, activity(true));
         }
         for _ in 0..4 {
-            disk.now = disk.now.after(WINDOW);
-            disk.path.add(Pass::WriteOut, 62_000_000);
+            disk.now = disk.now.after(PATH_WINDOW);
+            disk.path.add(Pass::WriteOut, 31_000_000);
             disk.path.advance(disk.now, activity(true));
         }
         assert_eq!(disk.run(1_000, 10), (100, 0));
@@ -368,11 +379,10 @@ mod tests {
                 bytes_per_operation: 40_000,
             };
             Disk {
-                path: WritePath::new(Some(WINDOW), Some(disk)),
+                path: WritePath::new(Some(PATH_WINDOW), Some(disk)),
                 ..Disk::new(journal, 125)
             }
         };
-        assert_eq!(known(30).run(1_000, 600), (0, 0));
         let mut disk = known(62);
         assert_eq!(disk.run(1_000, 600), (99, 1));
         assert_eq!(disk.path.lowered_size_min(), Some(40_000));

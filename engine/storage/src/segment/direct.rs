@@ -11,6 +11,7 @@
 //! is never read. Other logs and their rounds proceed meanwhile.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Either, Queue, Semaphore, TaskGroup};
@@ -30,8 +31,8 @@ use crate::state::{DirectRun, LogCore, TailBatch, take_front};
 /// The number of logs that are written to concurrently.
 const CONCURRENCY: usize = 8;
 
-/// The threshold on a lightly used disk. It exceeds the default limit on the size of a batch.
-const LIGHT_DISK_SIZE_MIN: u64 = 1280 * 1024;
+/// After a longer pause, the bytes that a log had in flight say nothing about its next ones.
+const STREAM_GAP_MAX: Duration = Duration::from_millis(50);
 
 /// Returns the size from which a log's pending batches are written directly.
 ///
@@ -40,29 +41,22 @@ const LIGHT_DISK_SIZE_MIN: u64 = 1280 * 1024;
 pub(crate) fn direct_size_min(shared: &Shared, core: &LogCore) -> u64 {
     let options = &shared.options;
     let sizes = direct_sizes(options.journal_file_size);
-    let is_small = {
-        let state = core.state.borrow();
-        let (staged, end) = (&state.staged_end, state.active.at);
-        staged.segment == end.segment && end.position.abs_diff(staged.position) < sizes.start
-    };
+    let (in_flight, at) = core.state.borrow().direct.in_flight;
+    let is_stream =
+        |size_min| in_flight >= size_min && runtime::coarse_now() < at.after(STREAM_GAP_MAX);
     // This keeps small appends away from the lock that all shards share.
-    if is_small {
+    if core.state.borrow().unstaged_size() < sizes.start && !is_stream(sizes.start) {
         return sizes.end;
     }
     if !core.state.borrow().needs_sync() {
         return (shared.layout.budget().direct_size_min()).clamp(sizes.start, sizes.end);
     }
     let usual = shared.writes.direct_size_min(options);
-    let is_raised = usual == sizes.end
-        && core.state.borrow().tail.size() >= usual
-        && options.write_path_window.is_some()
-        && (usual..=journalled_size_max(options.journal_file_size)).contains(&LIGHT_DISK_SIZE_MIN)
-        && shared.layout.budget().is_light(runtime::now());
-    if is_raised {
-        LIGHT_DISK_SIZE_MIN
-    } else {
-        usual
+    if usual < sizes.end && is_stream(usual) {
+        // The write waits for the rest of its batches. A marker or a tiny record is no part of them.
+        return types::BLOCK_SIZE.min(usual);
     }
+    usual
 }
 
 /// Performs the direct writes that rounds request, until the store goes offline.

@@ -13,6 +13,7 @@ pub(crate) struct Backlog {
     count: Cell<u64>,
     bytes: Cell<u64>,
     is_urgent: Cell<bool>,
+    is_awaiting_payload: Cell<bool>,
     /// The count that a lingering round is waiting for.
     wanted: Cell<Option<u64>>,
     enough: Watch<()>,
@@ -38,6 +39,7 @@ impl Backlog {
             count: Cell::new(0),
             bytes: Cell::new(0),
             is_urgent: Cell::new(false),
+            is_awaiting_payload: Cell::new(false),
             wanted: Cell::new(None),
             enough: Watch::new(()),
             unfinished: Watch::new(0),
@@ -53,9 +55,16 @@ impl Backlog {
     /// Adds a payload for which no client waits.
     pub(crate) fn add_size(&self, bytes: u64) {
         self.bytes.update(|sum| sum + bytes);
-        if self.wanted.get().is_some_and(|it| self.is_enough(it)) {
+        if bytes > 0 && self.is_awaiting_payload.take()
+            || self.wanted.get().is_some_and(|it| self.is_enough(it))
+        {
             self.wake();
         }
+    }
+
+    /// Makes the next payload wake a lingering round.
+    pub(crate) fn wake_for_payload(&self) {
+        self.is_awaiting_payload.set(true);
     }
 
     /// Wakes a lingering round.
@@ -88,6 +97,7 @@ impl Backlog {
         self.wanted.set(None);
         self.bytes.set(0);
         self.is_urgent.set(false);
+        self.is_awaiting_payload.set(false);
         self.count.replace(0)
     }
 

@@ -64,17 +64,23 @@ impl Queues {
 
     /// Queues all batches of a log for the next rounds, for an append with `size` bytes.
     pub(crate) fn enqueue_pending(&self, core: &Rc<LogCore>, size: u64) {
+        if size > 0 && core.state.borrow().direct.is_writing {
+            // No round can take them before that write ends, which queues the log.
+            return self.mark_due(core);
+        }
         self.backlog.record(size);
         self.make_due(core, size);
     }
 
     pub(super) fn make_due(&self, core: &Rc<LogCore>, size: u64) {
-        {
-            let state = &mut *core.state.borrow_mut();
-            state.due_to = state.offsets.end();
-            self.spool.stop_holding(state);
-        }
+        self.mark_due(core);
         self.join_pending(core, size);
+    }
+
+    fn mark_due(&self, core: &LogCore) {
+        let state = &mut *core.state.borrow_mut();
+        state.due_to = state.offsets.end();
+        self.spool.stop_holding(state);
     }
 
     pub(super) fn join_pending(&self, core: &Rc<LogCore>, size: u64) {

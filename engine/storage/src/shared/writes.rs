@@ -139,7 +139,8 @@ impl Writes {
     pub(crate) fn direct_size_min(&self, options: &StoreOptions) -> u64 {
         let sizes = direct_sizes(options.journal_file_size);
         let lowered = self.layout.budget().lowered_size_min();
-        lowered.map_or(sizes.end, |it| it.clamp(sizes.start, sizes.end))
+        // A lone record of 40 KB is still worth the journal's lower latency.
+        lowered.map_or(sizes.end, |it| it.clamp(sizes.start * 3 / 2, sizes.end))
     }
 
     pub(crate) fn report_budget(&self, metrics: &mut StoreMetrics) {

@@ -63,7 +63,7 @@ impl NewRecord {
                 reserved: 0.into(),
                 secret,
             },
-            frame: frame.header(sequence(run, end.truncations), size, crc),
+            frame: frame.header(sequence(run, end.truncations).crc_seed(), size, crc),
             extent,
             batches,
         }

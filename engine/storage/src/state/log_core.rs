@@ -112,6 +112,8 @@ pub(crate) struct Direct {
     /// Whether a batch was rejected for lack of memory.
     pub(crate) needs_memory: bool,
     pub(crate) forecast: Forecast,
+    /// The unacknowledged bytes at the end of the log's last round, and the time of that.
+    pub(crate) in_flight: (u64, Monotonic),
 }
 
 /// A control entry that is waiting for its round.
@@ -695,6 +697,10 @@ impl LogState {
 
     /// Returns the size of the batches from `staged` on.
     pub(crate) fn unstaged_size(&self) -> u64 {
+        let (staged, end) = (&self.staged_end, self.active.at);
+        if staged.segment == end.segment {
+            return end.position.saturating_sub(staged.position);
+        }
         (self.tail.from(self.offsets.staged()).map(TailBatch::size)).sum()
     }
 

@@ -94,7 +94,7 @@ fn the_batches_that_a_producer_has_in_flight_share_one_direct_write() {
         let (log, bytes) = (node.log(0), batch(1, 65_000, 0));
         let load_until = async |end| {
             let send = async |slot: u64| {
-                while node.store.metrics().direct_size_min != 32 * 1024 || log.positions().end < end
+                while node.store.metrics().direct_size_min != 48 * 1024 || log.positions().end < end
                 {
                     // The requests cross the network one after another.
                     runtime::sleep(Duration::from_micros(200 * slot)).await;
@@ -114,6 +114,63 @@ fn the_batches_that_a_producer_has_in_flight_share_one_direct_write() {
         let rounds = after.rounds - before.rounds;
         assert!(rounds <= 45, "{rounds} rounds for 200 batches");
     });
+}
+
+#[test]
+fn streams_of_small_batches_are_written_once_and_a_lone_batch_beside_them_is_journalled() {
+    on_node(|set_disk| async move {
+        let open = Node::open_with(Path::new("/disk"), StoreOptions::default(), 5, config());
+        let node = open.await.unwrap();
+        set_disk(DiskPlan {
+            bandwidth: Some(ByteCount::mib(16)),
+            slow_permille: 0,
+            ..DiskPlan::default()
+        });
+        let (bytes, lone) = (batch(1, 16_000, 0), batch(1, 40_000, 0));
+        let began = runtime::now();
+        let send = async |slot: u64| {
+            while runtime::now().since(began) < Duration::from_secs(3) {
+                append_durably(&node.log(slot % 4), &bytes).await;
+            }
+        };
+        let streams = runtime::join_all((0..40).map(send).collect());
+        let beside = async {
+            // This time is simulated.
+            runtime::sleep(Duration::from_millis(1_500)).await;
+            let before = node.store.metrics().journal_payload_bytes;
+            for _ in 0..5 {
+                append_durably(&node.log(4), &lone).await;
+                runtime::sleep(Duration::from_millis(100)).await;
+            }
+            node.store.metrics().journal_payload_bytes - before
+        };
+        let runtime::Either::Right(journalled) = runtime::race(streams, beside).await else {
+            panic!("the lone batches took over a second");
+        };
+        assert_eq!(journalled, 5 * ByteCount::of(&lone).0);
+    });
+}
+
+#[test]
+fn the_limits_of_a_cgroup_are_shared_by_its_directories_unless_one_is_stated() {
+    let limits = runtime::WriteLimits {
+        bytes_per_second: Some(200_000_000),
+        operations_per_second: Some(4_000),
+        needs_flush: true,
+        ..runtime::WriteLimits::default()
+    };
+    let rates = |it: StoreOptions| {
+        let it = it.within(&limits, 2);
+        let operations = (it.operations_per_second_max, it.syncs_per_second_max);
+        (it.bytes_per_second_max, operations)
+    };
+    let adopted = (Some(97_000_000), (Some(1_940), Some(800)));
+    assert_eq!(rates(StoreOptions::default()), adopted);
+    let stated = StoreOptions {
+        syncs_per_second_max: Some(0),
+        ..StoreOptions::default()
+    };
+    assert_eq!(rates(stated), (None, (None, Some(0))));
 }
 
 #[test]
@@ -143,41 +200,6 @@ fn a_stated_bandwidth_delays_large_appends_but_not_small_ones() {
         node.kill();
         let node = open().await.unwrap();
         assert_eq!(read_all(&node.log(0)).await.len(), 1);
-        node.close().await;
-    });
-}
-
-#[test]
-fn a_large_batch_takes_one_journal_write_unless_the_disk_has_other_work() {
-    on_node(|set_disk| async move {
-        set_disk(DiskPlan {
-            slow_permille: 0,
-            ..DiskPlan::default()
-        });
-        let open = || Node::open_with(Path::new("/disk"), StoreOptions::default(), 2, config());
-        let node = open().await.unwrap();
-        let large = batch(1, 600_000, 0);
-        let is_journalled = async || {
-            let before = node.store.metrics().journal_payload_bytes;
-            append_durably(&node.log(0), &large).await;
-            node.store.metrics().journal_payload_bytes > before
-        };
-        // This time is simulated.
-        let idle = || runtime::sleep(Duration::from_secs(5));
-        idle().await;
-        assert!(is_journalled().await);
-        for _ in 0..16 {
-            is_journalled().await;
-        }
-        assert!(!is_journalled().await, "a stream is written once");
-        idle().await;
-        append_durably(&node.log(1), &batch(1, 100, 0)).await;
-        assert!(!is_journalled().await, "small appends would wait");
-        idle().await;
-        assert!(is_journalled().await);
-        node.kill();
-        let node = open().await.unwrap();
-        assert_eq!(read_all(&node.log(0)).await.len(), 20);
         node.close().await;
     });
 }

@@ -144,6 +144,7 @@ pub(super) fn options(rng: &mut Rng) -> StoreOptions {
         bytes_per_second_max: (file == 128).then_some(ByteCount::mib(16).0),
         // Short enough for the write path to switch several times between two crashes.
         write_path_window: Some(Duration::from_millis(rng.pick(&[1, 5, 250]))),
+        are_limits_from_cgroup: rng.clone().percent(25),
         syncs_per_second_max: (file == 256).then_some(500),
         operations_per_second_max: (file == 128 && rng.clone().percent(50)).then_some(3_000),
         journal_size_extra: Some(ByteCount::kib(file * rng.clone().pick(&[0, 0, 8]))),
