@@ -117,9 +117,9 @@ fn write_fetch_response(partitions: i32, records: &Bytes) -> Vec<frame::Part<Byt
                 high_watermark: 1_000_000,
                 ..fetch::PartitionHead::default()
             };
-            writer.partition(&head, vec![(records.clone(), records.len())])?;
+            writer.partition(&head, [(records.clone(), records.len())])?;
         }
-        writer.finish(&[])
+        writer.finish(&[], |it| it)
     };
     written().expect("the message is encodable")
 }

@@ -292,3 +292,75 @@ fn a_first_batch_above_its_partitions_limit_counts_in_full() {
     let response = consumer.receive::<fetch::Request>(VERSION);
     assert_eq!(consume(&mut request, &response), [0]);
 }
+
+#[test]
+fn partitions_that_a_session_no_longer_names_report_records_and_errors() {
+    let (_scratch, broker, mut producer) = start("watch-resting");
+    let mut consumer = Caller::new(broker.address(), "consumer");
+    let mut all = fetch::Request {
+        session_epoch: 0,
+        ..fetch_all(0)
+    };
+    let session_id = consumer.call(&all, VERSION).session_id;
+    let mut request = fetch::Request {
+        session_id,
+        session_epoch: 0,
+        topics: Vec::new(),
+        ..fetch_all(0)
+    };
+    for partition in (0..PARTITIONS).cycle().take(48) {
+        produce(&mut producer, partition);
+        request.session_epoch += 1;
+        let response = consumer.call(&request, VERSION);
+        assert_eq!(consume(&mut all, &response), [partition]);
+        request.topics.clone_from(&all.topics);
+        let named = &mut request.topics[0].partitions;
+        named.retain(|it| it.partition == partition);
+    }
+    request.session_epoch += 1;
+    assert_eq!(results(&consumer.call(&request, VERSION)).count(), 0);
+    let deletion = delete_topics::Request {
+        topic_names: vec![TOPIC.to_owned()],
+        timeout_ms: 10_000,
+        ..delete_topics::Request::default()
+    };
+    assert_eq!(producer.call(&deletion, 5).responses[0].error_code, 0);
+    request.topics.clear();
+    request.session_epoch += 1;
+    let response = consumer.call(&request, VERSION);
+    let errors: Vec<_> = results(&response).map(|it| it.error_code).collect();
+    assert_eq!(errors, [ErrorCode::UnknownTopicOrPartition.code(); 16]);
+}
+
+#[test]
+fn a_partition_that_a_session_has_forgotten_wakes_no_fetch() {
+    let (_scratch, broker, mut producer) = start("watch-forgotten");
+    let mut consumer = Caller::new(broker.address(), "consumer");
+    let all = fetch::Request {
+        session_epoch: 0,
+        ..fetch_all(0)
+    };
+    let request = fetch::Request {
+        session_id: consumer.call(&all, VERSION).session_id,
+        session_epoch: 1,
+        topics: Vec::new(),
+        forgotten_topics_data: vec![fetch::ForgottenTopic {
+            topic: TOPIC.to_owned(),
+            partitions: (1..PARTITIONS).collect(),
+            ..fetch::ForgottenTopic::default()
+        }],
+        ..fetch_all(FOREVER_MS)
+    };
+    consumer.send(&request, VERSION);
+    let requests = || metric(&broker, "riverrun_shard_requests_total", "");
+    let before = requests();
+    for partition in (1..PARTITIONS).cycle().take(300) {
+        produce(&mut producer, partition);
+    }
+    // Three quarters of the records are on another shard than the producer.
+    let per_record = (requests() - before) / 300.0;
+    assert!(per_record <= 1.1, "{per_record}");
+    produce(&mut producer, 0);
+    let response = consumer.receive::<fetch::Request>(VERSION);
+    assert_eq!(consume(&mut fetch_all(0), &response), [0]);
+}

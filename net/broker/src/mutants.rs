@@ -150,6 +150,8 @@ types::mutants! {
         MinimumIgnoresFound,
         /// A new fetch checks its watchlist for changes only if it is about to park.
         FetchChecksChangesLate,
+        /// A partition of a fetch session comes to rest although it has unread records.
+        UnreadPartitionRests,
         /// The appends from other shards have one queue for all data directories.
         DirectoriesShareAppendQueue,
         /// A small append from another shard overtakes a waiting one of the same partition.

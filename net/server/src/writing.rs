@@ -37,6 +37,9 @@ const YIELD_SIZE_MIN: ByteCount = ByteCount::kib(64);
 /// Chunks up to this size are copied, which is cheaper than another entry in a vectored write.
 const COPIED_SIZE_MAX: usize = 1024;
 
+/// The size of a length prefix and a flexible response header.
+const HEAD_SIZE_MAX: usize = 9;
+
 /// The buffer capacity that an idle connection may keep.
 const IDLE_BUFFER_MAX: usize = 512;
 
@@ -215,6 +218,10 @@ impl<S> WritingHalf<S> {
         if response.size() >= YIELD_SIZE_MIN {
             runtime::yield_if_due().await;
         }
+        // Each large chunk splits the buffer, whose rest would otherwise be allocated anew.
+        let sizes = response.chunks().iter().map(|it| it.size().as_usize());
+        let copied: usize = sizes.filter(|&it| it <= COPIED_SIZE_MAX).sum();
+        (self.small).reserve(HEAD_SIZE_MAX + copied.min(FLUSH_SIZE_MAX.as_usize()));
         head.put(&response, &mut self.small);
         for chunk in response.into_chunks() {
             if let Chunk::Memory(bytes) = &chunk

@@ -74,6 +74,8 @@ const WEAKENINGS: &[(&str, &str, &str, &str, Ordering)] = &[
     ("full", END, "fence(", "fence", AcqRel),
     ("fetch", SIGNALS, "swap(CLEAR", "swap", Release),
     ("fetch", SIGNALS, "swap(RUNG", "swap", Acquire),
+    ("fetch", SIGNALS, "swap(0, Acquire", "swap", Relaxed),
+    ("fetch", SIGNALS, ".fetch_or(", "fetch_or", Relaxed),
     ("fill", FILLING, "exchange(", "compare_exchange", Relaxed),
     ("fill", FILLING, ".store(", "store", Relaxed),
     ("fill", FILLING, ".load(", "load", Relaxed),

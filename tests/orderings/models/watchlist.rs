@@ -7,10 +7,12 @@ mod signals;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use signals::{Bell, SharedSlot, Wants};
+use signals::{Bell, News, SharedSlot, Wants};
 
+/// It looks only at the slots that have news.
 pub fn a_fetch_sees_every_change() {
-    let shared = Arc::new((Bell::default(), <[SharedSlot; 2]>::default()));
+    let news = News::default();
+    let shared = Arc::new((Bell::default(), [0, 1].map(|bit| news.slot(bit))));
     let message = OwnedFd::default();
     for owner in 0..2 {
         let (shared, message) = (Arc::clone(&shared), message.clone());
@@ -23,9 +25,14 @@ pub fn a_fetch_sees_every_change() {
         });
     }
     let (bell, slots) = &*shared;
+    let mut seen = [0; 2];
     loop {
         bell.clear();
-        if slots.iter().all(|slot| slot.changes() == 1) {
+        let bits = news.take();
+        for bit in (0..2).filter(|bit| bits >> bit & 1 == 1) {
+            seen[bit] = slots[bit].changes();
+        }
+        if seen == [1, 1] {
             return;
         }
         if bell.park(Wants::Wakeup) {

@@ -53,6 +53,7 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::FetchWaitsForMemory),
     Mutant::Broker(Broker::FetchParksAfterChange),
     Mutant::Broker(Broker::FetchChecksChangesLate),
+    Mutant::Broker(Broker::UnreadPartitionRests),
     Mutant::Broker(Broker::MinimumIgnoresFound),
     Mutant::Broker(Broker::DirectoriesShareAppendQueue),
     Mutant::Broker(Broker::SmallAppendOvertakesItsPartition),

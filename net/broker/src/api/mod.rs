@@ -29,7 +29,7 @@ pub(crate) use message::{decode, outcome, respond, respond_large, respond_later}
 pub(crate) use metrics::API_METRICS;
 pub(crate) use metrics::{write_connection_metrics, write_quota_metrics, write_request_metrics};
 pub(crate) use partitions::{
-    ByOwner, Group, PlannedOp, check_epoch, check_leader, execute_all, find_partition,
+    ByOwner, Group, PlannedOp, Slots, check_epoch, check_leader, execute_all, find_partition,
     partition_id, resolve,
 };
 pub(crate) use quota::{

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use controller::Image;
 use controller::image::{Partition, Topic};
+use smallvec::SmallVec;
 use types::{ErrorCode, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 use wire::messages::topic::TopicRef;
 
@@ -126,12 +127,15 @@ pub(crate) fn check_epoch(current: types::LeaderEpoch, requested: i32) -> Result
     }
 }
 
+/// The indexes of some parts in their request.
+pub(crate) type Slots = SmallVec<usize, 2>;
+
 /// The parts of a request that one shard owns.
 #[derive(Debug)]
 pub(crate) struct Group<T> {
     pub(crate) owner: ShardId,
     /// The index of each part in the whole request.
-    pub(crate) slots: Vec<usize>,
+    pub(crate) slots: Slots,
     /// The parts, in request order.
     pub(crate) parts: Vec<T>,
 }
@@ -142,15 +146,23 @@ const SEARCHED_GROUPS: usize = 8;
 /// The parts of a request, grouped by owning shard. Groups are ordered by their first part.
 #[derive(Debug)]
 pub(crate) struct ByOwner<T> {
-    groups: Vec<Group<T>>,
+    groups: SmallVec<Group<T>, 1>,
+    /// The expected number of parts in a group.
+    capacity: usize,
     /// The index of each shard's group, except for the first [`SEARCHED_GROUPS`].
     indexes: Vec<Option<usize>>,
 }
 
 impl<T> ByOwner<T> {
     pub(crate) fn new() -> Self {
+        Self::with_capacity(1)
+    }
+
+    /// Expects this many parts for each shard.
+    pub(crate) fn with_capacity(capacity: usize) -> Self {
         Self {
-            groups: Vec::new(),
+            groups: SmallVec::new(),
+            capacity,
             indexes: Vec::new(),
         }
     }
@@ -158,16 +170,16 @@ impl<T> ByOwner<T> {
     /// Adds the part that has index `slot` in the request.
     pub(crate) fn push(&mut self, owner: ShardId, slot: usize, part: T) {
         let index = self.index_for(owner);
-        if let Some(group) = self.groups.get_mut(index) {
-            group.slots.push(slot);
-            group.parts.push(part);
-        } else {
+        if index == self.groups.len() {
             self.groups.push(Group {
                 owner,
-                slots: vec![slot],
-                parts: vec![part],
+                slots: Slots::with_capacity(self.capacity),
+                parts: Vec::with_capacity(self.capacity),
             });
         }
+        let group = &mut self.groups[index];
+        group.slots.push(slot);
+        group.parts.push(part);
     }
 
     /// Returns the index of a shard's group, which is the next free one if it has none yet.
@@ -190,7 +202,7 @@ impl<T> ByOwner<T> {
         &self.groups
     }
 
-    pub(crate) fn into_groups(self) -> Vec<Group<T>> {
+    pub(crate) fn into_groups(self) -> SmallVec<Group<T>, 1> {
         self.groups
     }
 }
@@ -210,7 +222,7 @@ mod tests {
         assert_eq!(groups.len(), 2);
         assert_eq!(
             (groups[0].owner, &groups[0].slots),
-            (ShardId(1), &vec![0, 2])
+            (ShardId(1), &Slots::from([0, 2]))
         );
         assert_eq!(groups[0].parts, [0, 20]);
         assert_eq!((groups[1].owner, &groups[1].parts), (ShardId(0), &vec![10]));

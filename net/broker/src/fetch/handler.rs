@@ -16,9 +16,7 @@ use std::time::Duration;
 
 use config::Pool;
 use runtime::{Chunk, Queue};
-use server::{
-    DeferredReply, Outcome, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
-};
+use server::{DeferredReply, Outcome, Refusal, Reply, Request, Response, Session};
 use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
 use types::{ByteCount, ErrorCode, Monotonic, Principal, ShardId};
 use wire::api::ApiKey;
@@ -29,31 +27,21 @@ use wire::messages::fetch::{
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::topic::TopicRef as WireTopicRef;
 
-use super::minimum::Minimum;
-use super::read::{ReadPlan, ReadResults, ReadSource, Reader, is_unknown};
+use super::gather::{Fetch, TOPIC_ID_VERSION};
+use super::read::{ReadPlan, ReadResults, is_unknown};
 use super::session::{
-    FetchParams, PartitionRef, Plan, SentMarks, SessionRequest, Sessions, TopicRef,
+    Entry, FetchParams, PartitionRef, Plan, SentMarks, SessionRequest, Sessions, TopicRef,
 };
-use super::wait::{self, Deadline};
-use super::watchlist::{SLOT_SIZE, Watchlist, Watchlists};
+use super::wait::Deadline;
+use super::watchlist::{SLOT_SIZE, Watchlists};
 use crate::api::{
-    HandlerResult, LeaderHints, Rejections, RequestContext, affinity, is_stale_leader_error,
-    throttle_ms,
+    HandlerResult, LeaderHints, Rejections, RequestContext, is_stale_leader_error, throttle_ms,
 };
-use crate::partition::{Isolation, PartitionData, Wants};
-use crate::shard::{Awaited, Shard, Sharded};
+use crate::partition::{Isolation, PartitionData};
+use crate::shard::{Shard, Sharded};
 
 /// The first version whose response includes the current leader (KIP-951).
 const CURRENT_LEADER_VERSION: i16 = 16;
-
-/// The first version that identifies topics by ID.
-const TOPIC_ID_VERSION: i16 = 13;
-
-/// The first version that lets a consumer fetch from a follower (KIP-392).
-const FOLLOWER_FETCH_VERSION: i16 = 11;
-
-/// The size limit of a response, regardless of the client's `max_bytes`.
-pub(crate) const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
 /// The memory reserved per partition for planning, reading, waiting and encoding.
 const PARTITION_WORK_SIZE: usize = 400;
@@ -128,16 +116,24 @@ pub(crate) fn fetch(
             .saturating_sub(watchlist.slot_count());
         let work = ByteCount::from(partitions * PARTITION_WORK_SIZE + new_slots * SLOT_SIZE);
         let _work = budget.for_fetch_work(work).await;
-        let plan = match plan(&manager, &view, &session) {
+        let mut plan = match plan(&manager, &view, &session) {
             Ok(plan) => plan,
             Err(code) => return DeferredReply::Response(session_error(view.version(), code)),
         };
-        let (gathered, _memory) =
-            gather(&context, &mut watchlist, &view, &plan, &budget, deadline).await;
+        let mut fetch = Fetch {
+            context: &context,
+            sessions: &manager.sessions,
+            view: &view,
+            plan: &mut plan,
+            watchlist: &mut watchlist,
+        };
+        let (read_plan, gathered, _memory) = fetch.gather(&budget, deadline).await;
         if let Some(connection) = connection {
             watchlists.keep(connection, watchlist);
         }
-        DeferredReply::Response(respond(&context, &manager, &view, &plan, gathered).await)
+        DeferredReply::Response(
+            respond(&context, &manager, &view, (&plan, &read_plan), gathered).await,
+        )
     }))
 }
 
@@ -176,7 +172,7 @@ fn plan(manager: &FetchManager, view: &RequestView, session: &Session) -> Result
 }
 
 fn session_request(view: &RequestView, owner: Principal) -> SessionRequest {
-    let mut requested = Vec::new();
+    let mut requested = Vec::with_capacity(2 * view.partition_count() + 1);
     for topic in view.topics() {
         let name = TopicRef::of(&topic.topic);
         for partition in topic.partitions {
@@ -188,9 +184,8 @@ fn session_request(view: &RequestView, owner: Principal) -> SessionRequest {
                 fetch_offset: partition.fetch_offset,
                 bytes_max: partition.partition_max_bytes,
                 current_leader_epoch: partition.current_leader_epoch,
-                last_fetched_epoch: partition.last_fetched_epoch,
             };
-            requested.push((key, params));
+            requested.push(Entry::new(key, params));
         }
     }
     let mut forgotten = Vec::new();
@@ -218,91 +213,13 @@ fn deadline(view: &RequestView, received: Monotonic, session: &Session) -> Deadl
     Deadline::of(received, wait, session)
 }
 
-/// Reads until there is enough data, a partition fails, or the deadline passes. Also returns the
-/// memory reserved for the response.
-async fn gather(
-    context: &RequestContext<'_>,
-    watchlist: &mut Watchlist,
-    view: &RequestView,
-    plan: &Plan,
-    budget: &ResponseBudget,
-    deadline: Deadline,
-) -> (ReadResults, Reservation) {
-    let RequestContext {
-        shard, ref meter, ..
-    } = *context;
-    let allowed = match meter.fetch_size_max() {
-        // The response will have no records, so it reads as little as it can, and does not wait.
-        Some(_) if !meter.debt().await.is_zero() => ByteCount::ZERO,
-        Some(allowed) => allowed,
-        None => RESPONSE_SIZE_MAX,
-    };
-    let size_max = u64::try_from(view.max_bytes())
-        .unwrap_or(0)
-        .min(RESPONSE_SIZE_MAX.min(allowed).0);
-    let size_min = u64::try_from(view.min_bytes()).unwrap_or(0).min(size_max);
-    let source = if view.version() < FOLLOWER_FETCH_VERSION {
-        ReadSource::Leader
-    } else {
-        ReadSource::AnyReplica
-    };
-    // The first batch is sent regardless of the limit (KIP-74).
-    let size_max = ByteCount(size_max.max(1));
-    let reader = Reader {
-        source,
-        isolation: Isolation::from_wire(view.isolation_level()),
-        claims_replica: view.replica().replica_id >= 0,
-    };
-    let (requested, rack) = (&plan.requested, view.rack_id());
-    let plan = |it: &mut Watchlist| ReadPlan::plan(context, it, requested, reader, rack, size_max);
-    let (mut read_plan, mut revision) = (plan(watchlist), shard.image().revision());
-    let owners = read_plan.two_owners(watchlist).into_iter().flatten();
-    affinity::record_request(shard, context.session, owners);
-    let mut minimum = (size_min > 1).then(|| Minimum::new(size_min));
-    let mut delivery = None;
-    loop {
-        if let Some(minimum) = &minimum {
-            minimum.begin(&read_plan, watchlist);
-        }
-        let (gathered, memory) = read_plan
-            .gather_within(shard, watchlist, delivery, budget)
-            .await;
-        let enough = gathered.size.0 >= size_min
-            || gathered.is_urgent
-            || read_plan.is_empty()
-            || (minimum.as_ref()).is_some_and(|it| it.is_met(&read_plan, &gathered));
-        if enough || deadline.has_passed(budget) || shard.is_stopping() {
-            if let Some(minimum) = minimum {
-                minimum.end(watchlist);
-            }
-            return (gathered, memory);
-        }
-        let wants = match &mut minimum {
-            Some(minimum) => minimum.wait_for_rest(&read_plan, watchlist, &gathered),
-            None => Wants::Batches,
-        };
-        let awaited = Awaited {
-            parts: read_plan.positions(&gathered),
-            size_min,
-        };
-        drop((gathered, memory));
-        delivery = wait::for_data(shard, watchlist, (wants, awaited), budget, deadline).await;
-        let planned_at = std::mem::replace(&mut revision, shard.image().revision());
-        if revision != planned_at || !context.is_unrestricted() {
-            // The client chooses how long it waits. Meanwhile, the leader may have changed, or the
-            // client may have lost its permission.
-            read_plan = plan(watchlist);
-        }
-    }
-}
-
 /// Charges the fetched bytes to the client's quota and builds the response. A client that is in debt
 /// gets no records.
 async fn respond(
     context: &RequestContext<'_>,
     manager: &FetchManager,
     view: &RequestView,
-    plan: &Plan,
+    (plan, read_plan): (&Plan, &ReadPlan),
     mut gathered: ReadResults,
 ) -> Response {
     let meter = &context.meter;
@@ -313,13 +230,21 @@ async fn respond(
     if gathered.outcomes.iter().any(Result::is_err) {
         report_rejections(context, plan, &gathered);
     }
-    build_response(context, manager, view, plan, gathered, wait)
+    build_response(context, manager, view, (plan, read_plan), gathered, wait)
 }
 
 #[cold]
 fn report_rejections(context: &RequestContext<'_>, plan: &Plan, gathered: &ReadResults) {
     let mut rejections = Rejections::new(context.shard, ApiKey::Fetch, None);
-    for ((it, params), outcome) in plan.requested.iter().zip(&gathered.outcomes) {
+    for (
+        Entry {
+            partition: it,
+            params,
+            ..
+        },
+        outcome,
+    ) in plan.entries.iter().zip(&gathered.outcomes)
+    {
         if let Err(error) = *outcome {
             let reason = || {
                 (error == ErrorCode::OffsetOutOfRange)
@@ -336,7 +261,7 @@ fn build_response(
     context: &RequestContext<'_>,
     manager: &FetchManager,
     view: &RequestView,
-    plan: &Plan,
+    (plan, read_plan): (&Plan, &ReadPlan),
     gathered: ReadResults,
     wait: Duration,
 ) -> Response {
@@ -345,16 +270,14 @@ fn build_response(
     let mut result = Outcome::Served;
     let mut entries = Vec::with_capacity(gathered.outcomes.len());
     let mut sessions = manager.sessions.borrow_mut();
+    let mut fetch_session = sessions.of(plan);
     let image = shard.image();
     let mut leaders = LeaderHints::new(shard, &image);
     // The last read may have found records that were written after the end of the session.
     let has_expired = session.has_expired();
-    let outcomes = gathered
-        .outcomes
-        .into_iter()
-        .zip(gathered.preferred_replicas);
-    let requested = plan.requested.iter().enumerate();
-    for ((index, (partition, _)), (outcome, preferred_replica)) in requested.zip(outcomes) {
+    let listed = plan.entries.iter().map(|it| &it.partition).enumerate();
+    for ((index, partition), outcome) in listed.zip(gathered.outcomes) {
+        let preferred_replica = read_plan.preferred_replica(index);
         let (mut head, mut chunks) = partition_head(partition, outcome, read_committed);
         if has_expired {
             chunks.clear();
@@ -366,21 +289,16 @@ fn build_response(
         if is_stale_leader_error(head.error_code) && view.version() >= CURRENT_LEADER_VERSION {
             head.current_leader = leaders.of(&partition.topic.on_wire(), partition.partition);
         }
-        let has_changed = if head.error_code != 0 {
-            if result == Outcome::Served {
-                result = Outcome::Failed(head.error_code);
-            }
-            sessions.record_error(plan.id, partition);
-            true
-        } else {
-            let marks = SentMarks {
-                high_watermark: head.high_watermark,
-                last_stable: head.last_stable_offset,
-                log_start: head.log_start_offset,
-            };
-            let is_unchanged = chunks.is_empty() && plan.sent.get(index) == Some(&Some(marks));
-            !is_unchanged && sessions.record_sent(plan.id, partition, marks, !chunks.is_empty())
-        };
+        if head.error_code != 0 && result == Outcome::Served {
+            result = Outcome::Failed(head.error_code);
+        }
+        let marks = (head.error_code == 0).then_some(SentMarks {
+            high_watermark: head.high_watermark,
+            last_stable: head.last_stable_offset,
+            log_start: head.log_start_offset,
+        });
+        let has_changed = (fetch_session.as_mut())
+            .is_none_or(|it| it.record_sent(partition, marks, !chunks.is_empty()));
         if has_changed || !plan.incremental || preferred_replica.is_some() {
             entries.push((&partition.topic, head, chunks));
         }
@@ -433,44 +351,32 @@ fn partition_head(
     }
 }
 
-type Entry<'a> = (&'a TopicRef, PartitionHead, Vec<Chunk>);
+type Sent<'a> = (&'a TopicRef, PartitionHead, Vec<Chunk>);
 
 /// Encodes the entries, with one topic for each run of adjacent partitions of the same topic.
 fn write(
     version: i16,
     head: ResponseHead,
-    entries: Vec<Entry<'_>>,
+    mut entries: Vec<Sent<'_>>,
     endpoints: &[NodeEndpoint],
 ) -> Result<Vec<Chunk>, wire::Unencodable> {
     let topic_count = entries.chunk_by(|one, next| one.0 == next.0).count();
-    let sizes: Vec<usize> = entries
-        .chunk_by(|one, next| one.0 == next.0)
-        .map(<[Entry<'_>]>::len)
-        .collect();
     let mut writer = ResponseWriter::new(version, head, topic_count)?;
-    let mut rest = entries.into_iter();
-    for count in sizes {
-        let mut run = rest.by_ref().take(count).peekable();
-        let Some((topic, ..)) = run.peek() else {
-            continue;
-        };
-        writer.topic(&topic.on_wire(), count)?;
+    writer.reserve(entries.len(), entries.iter().map(|it| it.2.len()).sum());
+    for run in entries.chunk_by_mut(|one, next| one.0 == next.0) {
+        writer.topic(&run[0].0.on_wire(), run.len())?;
         for (_, head, chunks) in run {
-            let payloads = chunks.into_iter().map(|chunk| {
+            let payloads = chunks.drain(..).map(|chunk| {
                 let size = chunk.size().as_usize();
                 (chunk, size)
             });
-            writer.partition(&head, payloads.collect())?;
+            writer.partition(head, payloads)?;
         }
     }
-    let parts = writer.finish(endpoints)?;
-    Ok(parts
-        .into_iter()
-        .map(|part| match part {
-            Part::Bytes(bytes) => Chunk::Memory(bytes),
-            Part::Payload(chunk, _) => chunk,
-        })
-        .collect())
+    writer.finish(endpoints, |part| match part {
+        Part::Bytes(bytes) => Chunk::Memory(bytes),
+        Part::Payload(chunk, _) => chunk,
+    })
 }
 
 fn session_error(version: i16, code: ErrorCode) -> Response {

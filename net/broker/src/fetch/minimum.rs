@@ -18,9 +18,13 @@ impl Minimum {
         Self { size, dropped }
     }
 
-    /// Starts the count anew, before a read.
-    pub(super) fn begin(&self, plan: &ReadPlan, watchlist: &Watchlist) {
+    /// Starts the count anew, before a check.
+    pub(super) fn begin(&self, watchlist: &Watchlist) {
         watchlist.set_lacking(self.size);
+    }
+
+    /// Restores the room of the listed partitions, before a read. One at rest has not used any.
+    pub(super) fn open_slots(plan: &ReadPlan, watchlist: &Watchlist) {
         for (slot, size_max) in plan.limits() {
             watchlist.shared(slot).slot.set_room(size_max.0.max(1));
         }

@@ -1,5 +1,6 @@
 //! Fetch, and the APIs that look up or delete offsets in a log.
 
+mod gather;
 mod handler;
 mod memory;
 mod metrics;
@@ -11,7 +12,8 @@ mod wait;
 mod wake;
 mod watchlist;
 
-pub(crate) use handler::{FetchManager, RESPONSE_SIZE_MAX, fetch};
+pub(crate) use gather::RESPONSE_SIZE_MAX;
+pub(crate) use handler::{FetchManager, fetch};
 #[cfg(test)]
 pub(crate) use metrics::FETCH_METRICS;
 pub(crate) use metrics::write_fetch_metrics;

@@ -13,15 +13,16 @@ use controller::Image;
 use controller::image::Topic;
 use runtime::{Either, Payer, Queue, Responder, race};
 use server::{Reservation, ResponseBudget};
+use smallvec::SmallVec;
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
-use types::{ByteCount, ErrorCode, Monotonic, NodeId, Offset, ShardId, TopicPartition};
+use types::{ByteCount, ErrorCode, Monotonic, NodeId, Offset, TopicPartition};
 
 use super::memory::{FirstBatch, Grant, MemoryNeed, Transfer};
-use super::session::{FetchParams, PartitionRef, TopicRef};
+use super::session::{Entry, FetchParams, TopicRef};
 use super::wake::subscribe;
-use super::watchlist::Watchlist;
+use super::watchlist::{Reader, Watchlist};
 use crate::api::{
-    ByOwner, Group, RequestContext, check_epoch, check_leader, find_partition, on, op,
+    ByOwner, Group, RequestContext, Slots, check_epoch, check_leader, find_partition, on, op,
     partition_error_code, resolve,
 };
 use crate::partition::{Isolation, Partition, PartitionData, PartitionError};
@@ -35,30 +36,10 @@ const PARTITION_HEAD_SIZE: usize = 48;
 /// The extra time allowed for an owning shard, which limits its reads itself.
 const OWNER_GRACE: Duration = Duration::from_secs(1);
 
-/// The replicas from which a consumer may read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReadSource {
-    Leader,
-    /// The leader or a follower (KIP-392).
-    AnyReplica,
-}
-
-/// Who a fetch says that it is from, and what it may read from.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Reader {
-    pub(super) source: ReadSource,
-    pub(super) isolation: Isolation,
-    /// Whether the request has a replica ID. Followers never use this API, but the claim takes a
-    /// follower's permission, as in Kafka.
-    pub(super) claims_replica: bool,
-}
-
 /// The partitions of one fetch, validated and selected in its watchlist.
 pub(super) struct ReadPlan {
     /// Each requested partition or its validation error, in the client's order.
     parts: Vec<Result<Planned, ErrorCode>>,
-    /// The preferred read replica of each partition, if any.
-    preferred_replicas: Vec<Option<NodeId>>,
     isolation: Isolation,
     size_max: ByteCount,
     /// The sum of the per-partition byte limits.
@@ -71,6 +52,7 @@ struct Planned {
     partition: TopicPartition,
     from: Offset,
     size_max: ByteCount,
+    preferred_replica: Option<NodeId>,
     /// Its index in the watchlist.
     watched: usize,
 }
@@ -80,55 +62,57 @@ type Outcomes = Vec<Result<PartitionData, ErrorCode>>;
 /// The read results, in the client's order.
 pub(super) struct ReadResults {
     pub(super) outcomes: Outcomes,
-    /// The preferred read replica of each partition, if any.
-    pub(super) preferred_replicas: Vec<Option<NodeId>>,
     pub(super) size: ByteCount,
     /// Whether an error, a redirect or records that do not fit require an immediate response.
     pub(super) is_urgent: bool,
 }
 
 impl ReadPlan {
-    /// Validates the requested partitions and selects the valid ones in the watchlist.
+    /// Validates the listed partitions and selects the valid ones in the watchlist. `are_all` says that
+    /// none is left out for being at rest.
     pub(super) fn plan(
         context: &RequestContext<'_>,
         watchlist: &mut Watchlist,
-        requested: &[(PartitionRef, FetchParams)],
+        (listed, are_all): (&[Entry], bool),
         reader: Reader,
         rack: &str,
         size_max: ByteCount,
     ) -> Self {
         let (shard, node) = (context.shard, context.shard.node());
         let image = shard.image();
-        let mut parts = Vec::with_capacity(requested.len());
-        let mut preferred_replicas = Vec::with_capacity(requested.len());
-        for run in requested.chunk_by(|(one, _), (next, _)| one.topic == next.topic) {
-            let topic = check_topic(context, &image, &run[0].0.topic, reader);
-            for (key, params) in run {
-                let checked = topic.and_then(|it| check(it, key.partition, *params, reader, node));
-                preferred_replicas.push(match checked {
-                    Ok((id, _)) if !rack.is_empty() => preferred_replica(&image, id, rack, node),
-                    _ => None,
-                });
-                parts.push(checked.map(|(partition, from)| Planned {
-                    partition,
-                    from,
-                    size_max: ByteCount(u64::try_from(params.bytes_max).unwrap_or(0)).min(size_max),
-                    watched: 0,
-                }));
-            }
+        let mut parts = Vec::with_capacity(listed.len());
+        for run in listed.chunk_by(|one, next| one.partition.topic == next.partition.topic) {
+            let topic = check_topic(context, &image, &run[0].partition.topic, reader);
+            parts.extend(run.iter().map(
+                |Entry {
+                     partition, params, ..
+                 }| {
+                    let (partition, from) =
+                        check(topic?, partition.partition, *params, reader, node)?;
+                    Ok(Planned {
+                        partition,
+                        from,
+                        size_max: limit_of(*params, size_max),
+                        preferred_replica: preferred_replica(&image, partition, rack, node),
+                        watched: 0,
+                    })
+                },
+            ));
         }
-        let indexes = watchlist.select(shard, parts.iter().flatten().map(|it| it.partition));
-        let mut requested_size = ByteCount::ZERO;
-        for (part, index) in parts.iter_mut().flatten().zip(indexes) {
-            part.watched = index;
-            requested_size.0 += part.size_max.0;
-        }
+        let valid = parts.iter_mut().flatten();
+        watchlist.select(
+            shard,
+            valid.map(|it| (it.partition, &mut it.watched)),
+            are_all,
+        );
+        // A first batch may exceed its partition's limit, and uses the room of those at rest.
+        let room_min = BATCH_SIZE_MAX_DEFAULT.0 * u64::from(!are_all);
+        let rooms = parts.iter().flatten().map(|it| it.size_max.0.max(room_min));
         Self {
+            requested_size: ByteCount(rooms.sum()),
             parts,
-            preferred_replicas,
             isolation: reader.isolation,
             size_max,
-            requested_size,
         }
     }
 
@@ -137,11 +121,22 @@ impl ReadPlan {
         self.parts.iter().all(Result::is_err)
     }
 
-    /// Returns the owner of the first valid partition, and another owner if there is one.
-    pub(super) fn two_owners(&self, watchlist: &Watchlist) -> [Option<ShardId>; 2] {
-        let mut owners = (self.parts.iter().flatten()).map(|it| watchlist.owner(it.watched));
-        let first = owners.next();
-        [first, owners.find(|&owner| Some(owner) != first)]
+    pub(super) fn preferred_replica(&self, index: usize) -> Option<NodeId> {
+        self.parts[index].ok()?.preferred_replica
+    }
+
+    /// Tells the watchlist which partitions are at rest after this response. One that is invalid has no
+    /// slot to note that in, so the next fetch then lists all.
+    pub(super) fn settle(&self, watchlist: &mut Watchlist, gathered: &ReadResults) {
+        for (part, outcome) in self.parts.iter().zip(&gathered.outcomes) {
+            match part {
+                Ok(part) => {
+                    let may_rest = outcome.is_ok() && part.preferred_replica.is_none();
+                    watchlist.settle(part.watched, part.from, may_rest);
+                }
+                Err(_) => watchlist.basis = None,
+            }
+        }
     }
 
     /// Returns the slot and the size limit of each valid partition.
@@ -168,26 +163,23 @@ impl ReadPlan {
     }
 
     /// Returns the valid partitions, with the offset at which new data would start.
-    pub(super) fn positions(&self, gathered: &ReadResults) -> Vec<WaitPart> {
-        let mut positions = Vec::with_capacity(self.parts.len());
-        for (part, data) in self.parts.iter().zip(&gathered.outcomes) {
-            if let (Ok(part), Ok(data)) = (part, data) {
-                let until = self.isolation.end(data.high_watermark, data.last_stable);
-                let awaits_download = data.is_tiered && data.end.is_none();
-                let from = if awaits_download {
+    pub(super) fn positions(&self, gathered: &ReadResults) -> impl Iterator<Item = WaitPart> {
+        let outcomes = self.parts.iter().zip(&gathered.outcomes);
+        outcomes.filter_map(|(part, data)| {
+            let (part, data) = (part.as_ref().ok()?, data.as_ref().ok()?);
+            let until = self.isolation.end(data.high_watermark, data.last_stable);
+            let awaits_download = data.is_tiered && data.end.is_none();
+            Some(WaitPart {
+                partition: part.partition,
+                from: if awaits_download {
                     part.from
                 } else {
                     until.max(part.from)
-                };
-                positions.push(WaitPart {
-                    partition: part.partition,
-                    from,
-                    isolation: self.isolation,
-                    fetched: (part.from, part.size_max),
-                });
-            }
-        }
-        positions
+                },
+                isolation: self.isolation,
+                fetched: (part.from, part.size_max),
+            })
+        })
     }
 
     /// Reads as much as fits in the available memory, and reads again if not even the first batch
@@ -203,7 +195,7 @@ impl ReadPlan {
         let mut need = MemoryNeed::new(heads, self.requested_size.min(self.size_max));
         loop {
             let Grant { memory, transfer } = need.reserve(response_budget).await;
-            let (mut outcomes, unknown) = self.look_up(watchlist, delivery.take());
+            let (mut outcomes, unknown) = self.look_up(shard, watchlist, delivery.take());
             let owners = ByteCount::from(unknown.groups().len().max(1)).0;
             let records = ByteCount(memory.size().0 - heads.0);
             let checked_max = (records.0 / owners).max(need.first_batch_size().0).max(1);
@@ -217,12 +209,13 @@ impl ReadPlan {
                     Transfer::FromFile | Transfer::Postponed => ByteCount::ZERO,
                 },
             };
-            for (slots, results) in read_on_owners(shard, unknown, budget).await {
-                for (slot, result) in slots.into_iter().zip(results) {
-                    outcomes[slot] = result.map_err(|error| partition_error_code(&error));
-                    let part = self.parts[slot].expect("only valid partitions are read");
-                    watchlist.record(part.watched, outcomes[slot].as_ref().ok());
-                }
+            let record = |slot: usize, result: Result<_, _>| {
+                outcomes[slot] = result.map_err(|error| partition_error_code(&error));
+                let part = self.parts[slot].expect("only valid partitions are read");
+                watchlist.record(part.watched, outcomes[slot].as_ref().ok());
+            };
+            if !unknown.groups().is_empty() {
+                read_on_owners(shard, unknown, budget, record).await;
             }
             match (self.fit(outcomes)).within(records.max(response_budget.share())) {
                 Ok(mut gathered) => {
@@ -238,17 +231,19 @@ impl ReadPlan {
     /// Returns the outcomes that are known without a read, and the partitions that must be read.
     fn look_up(
         &self,
+        shard: &Shard,
         watchlist: &mut Watchlist,
         mut delivery: Option<Box<Delivery>>,
     ) -> (Outcomes, ByOwner<ReadPart>) {
-        watchlist.begin_check();
-        let mut unknown = ByOwner::new();
+        let shards = shard.router.shards().into();
+        let mut unknown = ByOwner::with_capacity(self.parts.len().div_ceil(shards));
         let look_up = |(slot, part): (usize, &Result<Planned, ErrorCode>)| {
             let Planned {
                 partition,
                 from,
                 size_max,
                 watched,
+                ..
             } = (*part)?;
             // The delivery may be meant for an earlier fetch.
             let own = delivery.take_if(|it| {
@@ -284,6 +279,8 @@ impl ReadPlan {
         let mut size = ByteCount::ZERO;
         let mut is_urgent = false;
         for (data, part) in outcomes.iter_mut().zip(&self.parts) {
+            // A client that is redirected to another replica should not wait here.
+            is_urgent |= part.is_ok_and(|it| it.preferred_replica.is_some());
             match data {
                 Ok(data) => {
                     // Waiting would not add the tiered records that follow.
@@ -305,10 +302,8 @@ impl ReadPlan {
         }
         ReadResults {
             outcomes,
-            preferred_replicas: self.preferred_replicas.clone(),
             size,
-            // A client that is redirected to another replica should not wait here.
-            is_urgent: is_urgent || self.preferred_replicas.iter().any(Option::is_some),
+            is_urgent,
         }
     }
 }
@@ -345,14 +340,18 @@ impl ReadResults {
     }
 }
 
-/// Reads on all owning shards concurrently. Returns the slots and results of those that respond.
+/// Reads on all owning shards concurrently, and records the results of those that respond.
 async fn read_on_owners(
     shard: &Rc<Shard>,
     by_owner: ByOwner<ReadPart>,
     budget: ReadBudget,
-) -> Vec<(Vec<usize>, Vec<Result<PartitionData, PartitionError>>)> {
+    mut record: impl FnMut(usize, Result<PartitionData, PartitionError>),
+) {
     let deadline = runtime::coarse_now().after(READ_TIME_MAX + OWNER_GRACE);
-    let (mut local, mut replies, mut all) = (None, Vec::new(), Vec::new());
+    let (mut local, mut replies) = (None, SmallVec::<_, 1>::new());
+    let mut record_all = |slots: Slots, results| {
+        std::iter::zip(slots, results).for_each(|(slot, result)| record(slot, result));
+    };
     for Group {
         owner,
         slots,
@@ -371,15 +370,14 @@ async fn read_on_owners(
         }
     }
     if let Some((slots, parts)) = local {
-        all.push((slots, read_each(shard, &parts, budget).await));
+        record_all(slots, read_each(shard, &parts, budget).await);
     }
     for (slots, reply) in replies {
         let reply = race(reply, runtime::sleep_until(deadline)).await;
         if let Either::Left(Ok(ShardResponse::Read(results))) = reply {
-            all.push((slots, results));
+            record_all(slots, results);
         }
     }
-    all
 }
 
 /// Returns whether `code` means that the partition is not in the metadata. As in Kafka's
@@ -400,6 +398,9 @@ fn preferred_replica(
     rack: &str,
     node: NodeId,
 ) -> Option<NodeId> {
+    if rack.is_empty() {
+        return None;
+    }
     let entry = image.partition(id)?;
     let is_in_rack = |node: NodeId| {
         let broker = image.broker(node);
@@ -409,6 +410,11 @@ fn preferred_replica(
         return None;
     }
     entry.isr().find(|&node| is_in_rack(node))
+}
+
+/// Returns the size limit of a partition in a response of at most `size_max`.
+pub(super) fn limit_of(params: FetchParams, size_max: ByteCount) -> ByteCount {
+    ByteCount(u64::try_from(params.bytes_max).unwrap_or(0)).min(size_max)
 }
 
 /// Authorizes a requested topic, and finds it in the metadata.
@@ -440,7 +446,7 @@ fn check(
     let (id, entry) = find_partition(topic, index)?;
     // Fetch treats any negative epoch as absent.
     let claimed = params.current_leader_epoch.max(-1);
-    if reader.source == ReadSource::Leader || entry.replica(node).is_none() {
+    if reader.needs_leader || entry.replica(node).is_none() {
         check_leader(entry, node, claimed)?;
     } else {
         check_epoch(entry.leader_epoch, claimed)?;
@@ -458,9 +464,7 @@ type Read<'a> = Pin<Box<dyn Future<Output = Result<PartitionData, PartitionError
 /// The state of one request's reads on one shard. `left` and `checked_left` are the remaining
 /// budgets of the response, less the reservations of reads in flight.
 struct Reads<'a> {
-    outcomes: Vec<Option<Result<PartitionData, PartitionError>>>,
-    /// Each subscription's count of changes before its read.
-    changes: Vec<Option<u64>>,
+    outcomes: Vec<Result<PartitionData, PartitionError>>,
     left: ByteCount,
     shared_left: ByteCount,
     checked_left: ByteCount,
@@ -469,8 +473,11 @@ struct Reads<'a> {
     /// Whether batches are sent from their files. That may cost a write-out, so it is done for
     /// only one partition.
     uses_files: bool,
-    in_flight: Vec<(usize, Reserved, Read<'a>)>,
+    in_flight: Vec<(Place, Reserved, Read<'a>)>,
 }
+
+/// The index of a read, and its subscription's count of changes before it.
+type Place = (usize, Option<u64>);
 
 /// The shares of `left` and `checked_left` that are reserved for one read.
 struct Reserved {
@@ -510,14 +517,12 @@ async fn read_each(
             reads.finish().await;
         }
         let Some(partition) = shard.partition(part.partition) else {
-            reads.outcomes[slot] = Some(Err(if shard.is_on_other_nodes(part.partition) {
-                PartitionError::NotLeader
-            } else {
-                PartitionError::Gone
-            }));
+            if shard.is_on_other_nodes(part.partition) {
+                reads.outcomes[slot] = Err(PartitionError::NotLeader);
+            }
             continue;
         };
-        reads.changes[slot] = subscribe(shard, &partition, part);
+        let slot = (slot, subscribe(shard, &partition, part));
         let size_max = part.size_max.min(reads.left);
         let from = (part.from, part.isolation());
         let counted = part.subscription.slot.dropped();
@@ -558,11 +563,10 @@ async fn read_each(
         }
         runtime::yield_if_due().await;
     }
-    reads.finish().await;
-    let outcomes = reads.outcomes.into_iter();
-    outcomes
-        .map(|data| data.expect("every part has a result"))
-        .collect()
+    if !reads.in_flight.is_empty() {
+        reads.finish().await;
+    }
+    reads.outcomes
 }
 
 /// Returns the offsets of a partition whose records are left for a later response.
@@ -585,8 +589,7 @@ async fn read_offsets(
 impl Reads<'_> {
     fn new(count: usize, budget: ReadBudget) -> Self {
         Self {
-            outcomes: (0..count).map(|_| None).collect(),
-            changes: vec![None; count],
+            outcomes: (0..count).map(|_| Err(PartitionError::Gone)).collect(),
             left: budget.size_max,
             shared_left: budget.shared_max,
             checked_left: budget.checked_max,
@@ -596,9 +599,9 @@ impl Reads<'_> {
         }
     }
 
-    fn put(&mut self, slot: usize, mut data: Result<PartitionData, PartitionError>) {
+    fn put(&mut self, (slot, changes): Place, mut data: Result<PartitionData, PartitionError>) {
         if let Ok(data) = &mut data {
-            data.changes = self.changes[slot];
+            data.changes = changes;
             // A partition's first batch is returned whole, so it may exceed the budget.
             self.left.0 = self.left.0.saturating_sub(data.size.0);
             self.shared_left.0 = self.shared_left.0.saturating_sub(data.memory().0);
@@ -609,7 +612,7 @@ impl Reads<'_> {
             self.checked_left.0 = self.checked_left.0.saturating_sub(data.checked.0);
             self.is_exhausted |= is_exhausted;
         }
-        self.outcomes[slot] = Some(data);
+        self.outcomes[slot] = data;
     }
 
     /// Waits for the reads in flight.

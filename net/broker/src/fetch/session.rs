@@ -14,7 +14,6 @@
 //! 5. Only the principal that created a session can use or close it.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -38,7 +37,7 @@ const EVICTABLE_AFTER: std::time::Duration = std::time::Duration::from_mins(2);
 const SLOT_SIZE: usize = 256;
 
 /// A topic as the client identified it: by name up to version 12, and by ID from version 13.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum TopicRef {
     /// Shared by the partitions of one topic in a request.
     Name(Arc<str>),
@@ -63,12 +62,12 @@ impl TopicRef {
     }
 }
 
-/// A partition as the client identified it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A partition as the client identified it. The index comes first, because it is cheaper to compare.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct PartitionRef {
-    pub(crate) topic: TopicRef,
     /// The partition index as sent, not yet validated.
     pub(crate) partition: i32,
+    pub(crate) topic: TopicRef,
 }
 
 impl PartitionRef {
@@ -84,14 +83,12 @@ impl PartitionRef {
 }
 
 /// The fetch parameters of one partition as sent, not yet validated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct FetchParams {
     pub(super) fetch_offset: i64,
     pub(super) bytes_max: i32,
     /// The client's current leader epoch, or -1.
     pub(super) current_leader_epoch: i32,
-    /// The epoch of the last record that the client fetched, or -1.
-    pub(super) last_fetched_epoch: i32,
 }
 
 /// The offsets last sent for a partition. An incremental response omits the partition if they are
@@ -105,7 +102,9 @@ pub(crate) struct SentMarks {
 
 #[derive(Debug)]
 struct Slot {
-    partition: PartitionRef,
+    /// Partitions are served in this order. One that returns records moves to the end, so the size
+    /// limit of the response cannot starve the others.
+    rank: u64,
     params: FetchParams,
     sent: Option<SentMarks>,
 }
@@ -118,41 +117,94 @@ pub(super) struct Session {
     epoch: i32,
     uses_ids: bool,
     last_used: Monotonic,
-    /// The key of each partition in `order`.
-    partitions: BTreeMap<PartitionRef, u64>,
-    /// The order in which partitions are served. A partition that returns data moves to the end, so
-    /// the response size limit cannot starve the others.
-    order: BTreeMap<u64, Slot>,
+    /// Only the ranks order them.
+    partitions: hashbrown::HashMap<PartitionRef, Slot>,
     rank_next: u64,
     /// The memory used by the session's partitions.
     size: u64,
 }
 
 impl Session {
-    fn slot(&mut self, partition: &PartitionRef) -> Option<&mut Slot> {
-        self.order.get_mut(self.partitions.get(partition)?)
-    }
-
-    fn set(&mut self, partition: PartitionRef, params: FetchParams) {
-        if let Some(slot) = self.slot(&partition) {
-            slot.params = params;
+    fn set(&mut self, entry: &Entry) {
+        if let Some(slot) = self.partitions.get_mut(&entry.partition) {
+            slot.params = entry.params;
             return;
         }
-        self.size += partition.size();
-        self.partitions.insert(partition.clone(), self.rank_next);
+        self.size += entry.partition.size();
         let slot = Slot {
-            partition,
-            params,
+            rank: self.rank_next,
+            params: entry.params,
             sent: None,
         };
-        self.order.insert(self.rank_next, slot);
+        self.partitions.insert(entry.partition.clone(), slot);
         self.rank_next += 1;
     }
 
     fn forget(&mut self, partition: &PartitionRef) {
-        if let Some(rank) = self.partitions.remove(partition) {
-            self.order.remove(&rank);
+        if self.partitions.remove(partition).is_some() {
             self.size -= partition.size();
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.partitions.len()
+    }
+
+    /// Turns the partitions that `entries` name into a list of the session's, in the order of serving.
+    pub(super) fn list(&self, entries: &mut Vec<Entry>) {
+        entries.retain_mut(|entry| {
+            let slot = self.partitions.get(&entry.partition);
+            slot.inspect(|it| (entry.params, entry.rank) = (it.params, it.rank))
+                .is_some()
+        });
+        entries.sort_unstable_by_key(|it| it.rank);
+        entries.dedup_by_key(|it| it.rank);
+    }
+
+    /// Lists all partitions in the order of serving.
+    pub(super) fn list_all(&self, entries: &mut Vec<Entry>) {
+        entries.clear();
+        entries.extend(self.partitions.iter().map(|(partition, slot)| Entry {
+            partition: partition.clone(),
+            params: slot.params,
+            rank: slot.rank,
+        }));
+        entries.sort_unstable_by_key(|it| it.rank);
+    }
+
+    /// Records the offsets returned for a partition, or `None` for an error, after which it is included
+    /// again. Returns `false` if an incremental response can omit the partition.
+    pub(super) fn record_sent(
+        &mut self,
+        partition: &PartitionRef,
+        sent: Option<SentMarks>,
+        has_records: bool,
+    ) -> bool {
+        let Some(slot) = self.partitions.get_mut(partition) else {
+            return true;
+        };
+        if has_records {
+            slot.rank = self.rank_next;
+            self.rank_next += 1;
+        }
+        std::mem::replace(&mut slot.sent, sent) != sent || sent.is_none() || has_records
+    }
+}
+
+/// A partition of a request or of a plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) partition: PartitionRef,
+    pub(super) params: FetchParams,
+    rank: u64,
+}
+
+impl Entry {
+    pub(super) fn new(partition: PartitionRef, params: FetchParams) -> Self {
+        Self {
+            partition,
+            params,
+            rank: 0,
         }
     }
 }
@@ -167,7 +219,7 @@ pub(crate) struct SessionRequest {
     /// Whether the request identifies topics by ID.
     pub(super) uses_ids: bool,
     /// The partitions listed in this request.
-    pub(super) requested: Vec<(PartitionRef, FetchParams)>,
+    pub(super) requested: Vec<Entry>,
     /// The partitions to remove from the session.
     pub(crate) forgotten: Vec<PartitionRef>,
 }
@@ -183,40 +235,49 @@ impl SessionRequest {
 pub(crate) struct Plan {
     /// The session ID for the response.
     pub(crate) id: i32,
+    /// The epoch of the session's next request.
+    pub(super) epoch: i32,
     /// Whether the response omits unchanged partitions.
     pub(super) incremental: bool,
-    /// The partitions to read, in order.
-    pub(super) requested: Vec<(PartitionRef, FetchParams)>,
-    /// The offsets last sent for each partition of an incremental fetch.
-    pub(super) sent: Vec<Option<SentMarks>>,
+    /// The partitions to read, in order. For an incremental fetch, they are only those of the request
+    /// until [`Session::list`].
+    pub(super) entries: Vec<Entry>,
 }
 
 impl Plan {
     /// Plans a full fetch, whose response includes every partition.
-    fn full(id: i32, requested: Vec<(PartitionRef, FetchParams)>) -> Self {
+    fn full(id: i32, entries: Vec<Entry>) -> Self {
         Self {
             id,
+            epoch: 1,
             incremental: false,
-            requested,
-            sent: Vec::new(),
+            entries,
         }
     }
 }
 
 /// Removes duplicate partitions. Each keeps the position of its first entry and the parameters of
 /// its last.
-fn deduplicate(requested: Vec<(PartitionRef, FetchParams)>) -> Vec<(PartitionRef, FetchParams)> {
+fn deduplicate(requested: Vec<Entry>) -> Vec<Entry> {
+    fn key(entry: &Entry) -> (&TopicRef, i32) {
+        (&entry.partition.topic, entry.partition.partition)
+    }
     // A sorted list has no duplicates, even if it is rotated, as librdkafka does for fairness.
     let following = requested.iter().cycle().skip(1);
-    let descents = (requested.iter().zip(following)).filter(|(one, next)| one.0 >= next.0);
+    let descents = (requested.iter().zip(following)).filter(|(one, next)| key(one) >= key(next));
     if descents.count() <= 1 {
         return requested;
     }
     let mut last = BTreeMap::new();
-    for (partition, params) in &requested {
-        last.insert(partition.clone(), *params);
+    for entry in &requested {
+        last.insert(entry.partition.clone(), entry.params);
     }
-    let first = |(partition, _)| last.remove_entry(&partition);
+    let first = |it: Entry| {
+        Some(Entry {
+            params: last.remove(&it.partition)?,
+            ..it
+        })
+    };
     requested.into_iter().filter_map(first).collect()
 }
 
@@ -318,57 +379,20 @@ impl Sessions {
         }
     }
 
-    /// Records the offsets returned for a partition. Returns `false` if an incremental response can
-    /// omit the partition.
-    pub(crate) fn record_sent(
-        &mut self,
-        id: i32,
-        partition: &PartitionRef,
-        sent: SentMarks,
-        has_records: bool,
-    ) -> bool {
-        let Some(session) = self.by_id.get_mut(&id) else {
-            return true;
-        };
-        let Some(rank) = session.partitions.get_mut(partition) else {
-            return true;
-        };
-        let Entry::Occupied(mut slot) = session.order.entry(*rank) else {
-            unreachable!("each partition has a slot");
-        };
-        let changed = slot.get_mut().sent.replace(sent) != Some(sent);
-        if has_records {
-            let slot = slot.remove();
-            *rank = session.rank_next;
-            session.order.insert(*rank, slot);
-            session.rank_next += 1;
-        }
-        changed || has_records
-    }
-
-    /// Records that a partition returned an error, so that it is included again once it recovers.
-    pub(super) fn record_error(&mut self, id: i32, partition: &PartitionRef) {
-        let slot = self
-            .by_id
-            .get_mut(&id)
-            .and_then(|session| session.slot(partition));
-        if let Some(slot) = slot {
-            slot.sent = None;
-        }
+    /// Returns the session of a plan, unless it has ended or a later request has used it.
+    pub(super) fn of(&mut self, plan: &Plan) -> Option<&mut Session> {
+        (self.by_id.get_mut(&plan.id)).filter(|it| it.epoch == plan.epoch)
     }
 
     fn create(
         &mut self,
-        requested: &[(PartitionRef, FetchParams)],
+        requested: &[Entry],
         owner: Principal,
         uses_ids: bool,
         id_candidate: i32,
         now: Monotonic,
     ) -> i32 {
-        let size = requested
-            .iter()
-            .map(|(partition, _)| partition.size())
-            .sum();
+        let size = requested.iter().map(|it| it.partition.size()).sum();
         if id_candidate <= 0
             || self.by_id.contains_key(&id_candidate)
             || !self.make_room(&owner, size, now)
@@ -381,13 +405,12 @@ impl Sessions {
             epoch: 1,
             uses_ids,
             last_used: now,
-            partitions: BTreeMap::new(),
-            order: BTreeMap::new(),
+            partitions: hashbrown::HashMap::new(),
             rank_next: 0,
             size: 0,
         };
-        for (partition, params) in requested {
-            session.set(partition.clone(), *params);
+        for entry in requested {
+            session.set(entry);
         }
         self.size += session.size;
         self.by_id.insert(id_candidate, session);
@@ -458,8 +481,8 @@ impl Sessions {
         session.epoch = session.epoch.checked_add(1).unwrap_or(1); // Invariant 1.
         session.last_used = now;
         self.size -= session.size;
-        for (partition, params) in request.requested {
-            session.set(partition, params);
+        for entry in &request.requested {
+            session.set(entry);
         }
         for partition in &request.forgotten {
             session.forget(partition);
@@ -469,8 +492,7 @@ impl Sessions {
             self.remove(request.id);
             return Ok(Plan::full(NO_SESSION, Vec::new()));
         }
-        let entry = |it: &Slot| ((it.partition.clone(), it.params), it.sent);
-        let (requested, sent) = session.order.values().map(entry).unzip();
+        let epoch = session.epoch;
         if !self.evict_to_fit(0, 0, now) {
             // The client retries with a full fetch, which is then served without a session.
             self.remove(request.id);
@@ -478,9 +500,9 @@ impl Sessions {
         }
         Ok(Plan {
             id: request.id,
+            epoch,
             incremental: true,
-            requested,
-            sent,
+            entries: request.requested,
         })
     }
 }
@@ -510,7 +532,6 @@ mod tests {
             fetch_offset,
             bytes_max: 1024,
             current_leader_epoch: -1,
-            last_fetched_epoch: -1,
         }
     }
 
@@ -521,11 +542,11 @@ mod tests {
         }
     }
 
-    fn session_request(
-        id: i32,
-        epoch: i32,
-        requested: Vec<(PartitionRef, FetchParams)>,
-    ) -> SessionRequest {
+    fn entry(partition: i32, offset: i64) -> Entry {
+        Entry::new(partition_ref(partition), params_at(offset))
+    }
+
+    fn session_request(id: i32, epoch: i32, requested: Vec<Entry>) -> SessionRequest {
         SessionRequest {
             id,
             epoch,
@@ -543,15 +564,12 @@ mod tests {
     #[test]
     fn an_incremental_fetch_omits_unchanged_partitions() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
-        let requested = vec![
-            (partition_ref(0), params_at(5)),
-            (partition_ref(1), params_at(6)),
-        ];
+        let requested = vec![entry(0, 5), entry(1, 6)];
         let plan = sessions
             .open(session_request(0, EPOCH_INITIAL, requested), 9, at(0))
             .unwrap();
         assert_eq!(
-            (plan.id, plan.incremental, plan.requested.len()),
+            (plan.id, plan.incremental, plan.entries.len()),
             (9, false, 2)
         );
         let sent = SentMarks {
@@ -559,50 +577,46 @@ mod tests {
             high_watermark: 5,
             log_start: 0,
         };
+        let session = sessions.of(&plan).unwrap();
         assert!(
-            sessions.record_sent(9, &partition_ref(0), sent, false),
+            session.record_sent(&partition_ref(0), Some(sent), false),
             "new to the client"
         );
         assert!(
-            !sessions.record_sent(9, &partition_ref(0), sent, false),
+            !session.record_sent(&partition_ref(0), Some(sent), false),
             "nothing changed"
         );
         assert!(
-            sessions.record_sent(9, &partition_ref(0), sent, true),
+            session.record_sent(&partition_ref(0), Some(sent), true),
             "records are always sent"
         );
-        sessions.record_error(9, &partition_ref(0));
+        assert!(session.record_sent(&partition_ref(0), None, false));
         assert!(
-            sessions.record_sent(9, &partition_ref(0), sent, false),
+            session.record_sent(&partition_ref(0), Some(sent), false),
             "recovered from an error"
         );
 
-        let mut next = session_request(9, 1, vec![(partition_ref(0), params_at(7))]);
+        let mut next = session_request(9, 1, vec![entry(0, 7)]);
         next.forgotten.push(partition_ref(1));
-        let plan = sessions.open(next, 10, at(0)).unwrap();
-        assert!(plan.incremental);
-        assert_eq!(plan.requested, vec![(partition_ref(0), params_at(7))]);
+        let mut next = sessions.open(next, 10, at(0)).unwrap();
+        assert!(next.incremental && sessions.of(&plan).is_none());
+        next.entries.extend([entry(1, 0), entry(0, 0)]);
+        sessions.of(&next).unwrap().list(&mut next.entries);
+        assert_eq!(
+            Vec::from_iter(next.entries.iter().map(|it| it.params)),
+            [params_at(7)]
+        );
     }
 
     #[test]
     fn a_duplicate_partition_keeps_its_first_position_and_last_parameters() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
         for epoch in [EPOCH_INITIAL, EPOCH_FINAL] {
-            let requested = vec![
-                (partition_ref(1), params_at(5)),
-                (partition_ref(0), params_at(6)),
-                (partition_ref(1), params_at(7)),
-            ];
+            let requested = vec![entry(1, 5), entry(0, 6), entry(1, 7)];
             let plan = sessions
                 .open(session_request(0, epoch, requested), 9, at(0))
                 .unwrap();
-            assert_eq!(
-                plan.requested,
-                [
-                    (partition_ref(1), params_at(7)),
-                    (partition_ref(0), params_at(6))
-                ]
-            );
+            assert_eq!(plan.entries, [entry(1, 7), entry(0, 6)]);
         }
     }
 
@@ -616,8 +630,7 @@ mod tests {
             (&[1, 2, 0, 1, 3], &[1, 2, 0, 3]),
         ] {
             let list = |indexes: &[i32]| -> Vec<_> {
-                let entry = |&index: &i32| (partition_ref(index), params_at(0));
-                indexes.iter().map(entry).collect()
+                indexes.iter().map(|&index| entry(index, 0)).collect()
             };
             assert_eq!(deduplicate(list(requested)), list(unique));
         }
@@ -626,7 +639,7 @@ mod tests {
     #[test]
     fn a_session_ends_when_its_last_partition_is_forgotten() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
-        let requested = vec![(partition_ref(0), params_at(5))];
+        let requested = vec![entry(0, 5)];
         sessions
             .open(session_request(0, EPOCH_INITIAL, requested), 9, at(0))
             .unwrap();
@@ -634,7 +647,7 @@ mod tests {
         last.forgotten.push(partition_ref(0));
         let plan = sessions.open(last, 10, at(0)).unwrap();
         assert_eq!(
-            (plan.id, plan.incremental, plan.requested.len()),
+            (plan.id, plan.incremental, plan.entries.len()),
             (NO_SESSION, false, 0)
         );
         assert_eq!(sessions.count(), 0);
@@ -643,19 +656,16 @@ mod tests {
     #[test]
     fn a_partition_that_returns_records_moves_to_the_end() {
         let mut sessions = Sessions::new(1, ByteCount::mib(1));
-        let requested = vec![
-            (partition_ref(0), params_at(0)),
-            (partition_ref(1), params_at(0)),
-        ];
-        sessions
-            .open(session_request(0, EPOCH_INITIAL, requested), 9, at(0))
-            .unwrap();
-        sessions.record_sent(9, &partition_ref(0), SentMarks::default(), true);
-        let plan = sessions
-            .open(session_request(9, 1, Vec::new()), 1, at(0))
-            .unwrap();
-        let order: Vec<i32> = plan.requested.iter().map(|(p, _)| p.partition).collect();
-        assert_eq!(order, [1, 0]);
+        let requested = vec![entry(0, 0), entry(1, 0)];
+        let opened = sessions.open(session_request(0, EPOCH_INITIAL, requested), 9, at(0));
+        let mut plan = opened.unwrap();
+        let session = sessions.of(&plan).unwrap();
+        session.record_sent(&partition_ref(0), Some(SentMarks::default()), true);
+        for list in [Session::list, Session::list_all] {
+            list(session, &mut plan.entries);
+            let order = plan.entries.iter().map(|it| it.partition.partition);
+            assert!(order.eq([1, 0]));
+        }
     }
 
     #[test]
@@ -711,9 +721,7 @@ mod tests {
     #[test]
     fn sessions_stay_within_their_memory() {
         let mut sessions = Sessions::new(10, ByteCount(3 * partition_ref(0).size()));
-        let requested = |range: std::ops::Range<i32>| {
-            range.map(|it| (partition_ref(it), params_at(0))).collect()
-        };
+        let requested = |range: std::ops::Range<i32>| range.map(|it| entry(it, 0)).collect();
         let first = sessions.open(session_request(0, EPOCH_INITIAL, requested(0..2)), 9, at(0));
         assert_eq!(first.unwrap().id, 9);
         let second = sessions.open(session_request(0, EPOCH_INITIAL, requested(0..2)), 8, at(1));

@@ -1,8 +1,11 @@
 //! The partitions that a connection fetches, with their last known offsets (decision 0046).
 //!
 //! A watchlist stays subscribed at the owners between fetches, so a fetch reads only the partitions
-//! that have changed. It holds no permissions and no metadata: every fetch validates its partitions
-//! before it looks at the watchlist.
+//! that have changed. An incremental fetch does not even list the partitions that are *at rest*: their
+//! client is at the end, knows their offsets, and has sent nothing new for them.
+//!
+//! A watchlist holds no permissions and no metadata. Every partition that a fetch lists is validated,
+//! and after any change of the metadata, which includes the ACLs, it lists all of them.
 //!
 //! Invariants:
 //! 1. A slot's offsets are current while its count of changes equals that of the read that returned
@@ -11,6 +14,7 @@
 //! 3. The watchlists between two fetches stay within their pool. A fetch reserves work memory for
 //!    as many slots as it has partitions beyond the list's size, so those that it adds without a
 //!    reservation are no more than the pool is charged for.
+//! 4. While the list has a [`Basis`], each partition of that session is at rest or has news.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,7 +29,7 @@ use types::{ByteCount, Monotonic, Offset, ShardId, TopicPartition};
 use crate::api::{ByOwner, Group};
 use crate::mutants::{self, Mutant};
 use crate::partition::{
-    Bell, Isolation, PartitionData, SharedSlot, Subscriber, Subscription, Wants, WatchlistId,
+    Bell, Isolation, News, PartitionData, Subscriber, Subscription, Wants, WatchlistId,
 };
 use crate::shard::Shard;
 
@@ -94,7 +98,10 @@ impl Watchlists {
                 bell,
             }),
             slots: Vec::new(),
-            indexes: BTreeMap::new(),
+            indexes: hashbrown::HashMap::new(),
+            news: Vec::new(),
+            basis: None,
+            owners: [None; 2],
             selection: 0,
             skips_checks: false,
             pool: Rc::clone(&self.size),
@@ -130,13 +137,41 @@ pub(super) struct Watchlist {
     shard: Weak<Shard>,
     subscriber: Arc<Subscriber>,
     slots: Vec<Slot>,
-    indexes: BTreeMap<TopicPartition, usize>,
-    /// The number of calls to [`Self::select`].
+    /// It is never iterated, so its order does not matter.
+    indexes: hashbrown::HashMap<TopicPartition, usize>,
+    news: Vec<News>,
+    pub(super) basis: Option<Basis>,
+    /// Up to two different owners of the selected partitions.
+    owners: [Option<ShardId>; 2],
+    /// The number of selections of all partitions.
     selection: u64,
     /// Set only by [`Mutant::FetchChecksChangesLate`].
     skips_checks: bool,
     pool: Rc<Cell<usize>>,
     charged: usize,
+}
+
+/// Who a fetch says that it is from, and what it may read from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Reader {
+    /// Whether its version is too old to read from a follower (KIP-392).
+    pub(super) needs_leader: bool,
+    pub(super) isolation: Isolation,
+    /// Whether the request has a replica ID. Followers never use this API, but the claim takes a
+    /// follower's permission, as in Kafka.
+    pub(super) claims_replica: bool,
+}
+
+/// Everything besides its own parameters that decides whether a partition is at rest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Basis {
+    /// The session's ID, and the epoch of its next request.
+    pub(super) session: (i32, i32),
+    pub(super) revision: u64,
+    pub(super) reader: Reader,
+    pub(super) rack: Box<str>,
+    /// The size limit of the response, if the fetch has a minimum size.
+    pub(super) size_max: Option<ByteCount>,
 }
 
 struct Slot {
@@ -146,6 +181,13 @@ struct Slot {
     /// The latest selection that has included the partition, or `None` if it is not wanted.
     selected: Option<u64>,
     known: Option<Known>,
+}
+
+impl Slot {
+    fn deselect(&mut self) {
+        self.subscription.slot.set_wanted(false);
+        (self.selected, self.known) = (None, None); // Invariant 2.
+    }
 }
 
 /// The offsets that a slot's last read has returned.
@@ -166,24 +208,21 @@ impl Watchlist {
         self.slots.len()
     }
 
-    /// Makes these the only wanted partitions, and returns the index of each one's slot.
-    pub(super) fn select(
+    /// Makes these partitions wanted, and sets the index of each one's slot. If they are all those of
+    /// the fetch, no others stay wanted.
+    pub(super) fn select<'a>(
         &mut self,
         shard: &Shard,
-        partitions: impl Iterator<Item = TopicPartition>,
-    ) -> Vec<usize> {
-        self.selection += 1;
-        self.skips_checks = mutants::is_on(Mutant::FetchChecksChangesLate);
-        let mut next = 0;
-        let select = |partition| {
-            // Clients mostly keep or rotate the order of their partitions.
-            let is_next = (self.slots.get(next)).is_some_and(|it| it.partition == partition);
-            let index = if is_next {
-                next
-            } else {
-                self.find_or_add(shard, partition)
-            };
-            let slot = &mut self.slots[index];
+        partitions: impl Iterator<Item = (TopicPartition, &'a mut usize)>,
+        are_all: bool,
+    ) {
+        if are_all {
+            self.selection += 1;
+            self.owners = [None; 2];
+        }
+        for (partition, index) in partitions {
+            *index = self.find_or_add(shard, partition);
+            let slot = &mut self.slots[*index];
             if slot.selected.replace(self.selection).is_none() {
                 slot.subscription.slot.set_wanted(true);
             }
@@ -191,27 +230,42 @@ impl Watchlist {
                 // A replica that has left this node may have come back on another shard.
                 slot.owner = shard.router.owner(partition);
             }
-            next = index + 1;
-            index
-        };
-        let indexes = partitions.map(select).collect();
-        for slot in &mut self.slots {
-            if slot.selected.take_if(|it| *it != self.selection).is_some() {
-                slot.subscription.slot.set_wanted(false);
-                slot.known = None; // Invariant 2.
+            let [first, second] = &mut self.owners;
+            if *first.get_or_insert(slot.owner) != slot.owner {
+                *second = Some(slot.owner);
             }
         }
-        indexes
+        for slot in self.slots.iter_mut().take_while(|_| are_all) {
+            if slot.selected.is_some_and(|it| it != self.selection) {
+                slot.deselect();
+            }
+        }
+    }
+
+    /// Stops the wake-ups for a partition that has left the session.
+    pub(super) fn forget(&mut self, partition: TopicPartition) {
+        if let Some(&index) = self.indexes.get(&partition) {
+            self.slots[index].deselect();
+        }
+    }
+
+    pub(super) fn two_owners(&self) -> impl Iterator<Item = ShardId> {
+        self.owners.into_iter().flatten()
     }
 
     fn find_or_add(&mut self, shard: &Shard, partition: TopicPartition) -> usize {
         *self.indexes.entry(partition).or_insert_with(|| {
+            let (word, bit) = (
+                self.slots.len() / News::SLOTS,
+                self.slots.len() % News::SLOTS,
+            );
+            self.news.resize_with(word + 1, News::default);
             self.slots.push(Slot {
                 partition,
                 owner: shard.router.owner(partition),
                 subscription: Arc::new(Subscription {
                     subscriber: Arc::clone(&self.subscriber),
-                    slot: SharedSlot::default(),
+                    slot: self.news[word].slot(bit),
                 }),
                 selected: None,
                 known: None,
@@ -236,9 +290,27 @@ impl Watchlist {
         self.subscriber.bell.set_lacking(size);
     }
 
-    /// Begins a check of all wanted slots. Any later change prevents [`Self::park`].
-    pub(super) fn begin_check(&self) {
+    /// Begins a check, and visits the partitions that have news. Any later change prevents
+    /// [`Self::park`].
+    pub(super) fn begin_check(&mut self, is_first: bool, mut visit: impl FnMut(TopicPartition)) {
         self.subscriber.bell.clear();
+        self.skips_checks = is_first && mutants::is_on(Mutant::FetchChecksChangesLate);
+        for (news, slots) in self.news.iter().zip(self.slots.chunks(News::SLOTS)) {
+            let mut bits = if self.skips_checks { 0 } else { news.take() };
+            while let Some(bit) = bits.lowest_one() {
+                visit(slots[bit as usize].partition);
+                bits &= bits - 1;
+            }
+        }
+    }
+
+    /// Leaves a slot at rest if a read at `from` has nothing, and otherwise makes the next fetch list it.
+    pub(super) fn settle(&self, index: usize, from: Offset, may_rest: bool) {
+        let is_read =
+            self.unchanged(index, from).is_some() || mutants::is_on(Mutant::UnreadPartitionRests);
+        if !(may_rest && is_read) {
+            self.slots[index].subscription.slot.add_news();
+        }
     }
 
     /// Asks the owners for a wake-up. Returns `false` if the slots must be checked again instead.
@@ -342,7 +414,7 @@ mod tests {
     fn take(watchlists: &Watchlists, shard: &Rc<Shard>, port: u16) -> Watchlist {
         let connection = Some(address(port));
         let mut watchlist = watchlists.take(shard, connection, Isolation::ReadUncommitted, 1);
-        watchlist.select(shard, std::iter::once(ID));
+        watchlist.select(shard, std::iter::once((ID, &mut 0)), true);
         watchlist
     }
 

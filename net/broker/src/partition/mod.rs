@@ -29,6 +29,6 @@ pub(crate) use refusals::Refusals;
 pub use role::Isolation;
 pub use role::Role;
 pub(crate) use role::Stall;
-pub(crate) use signals::{Bell, SharedCount, SharedSlot, Wants};
+pub(crate) use signals::{Bell, News, SharedCount, Wants};
 pub(crate) use waits::{GaveUp, WaitLimit};
 pub(crate) use watchers::{Subscriber, Subscription, Wakeup, WatchlistId};

@@ -3,7 +3,7 @@
 //! ```text
 //!   owner                          fetch
 //!   change the partition           bell.clear()
-//!   slot.count_change()            slot.changes(), and read the slots whose count has changed
+//!   slot.count_change()            news.take(), and read those slots if their count has changed
 //!   bell.ring(), and wake it       bell.park(), or start over if that fails
 //! ```
 //!
@@ -91,9 +91,34 @@ fn subtract(value: &AtomicU64, amount: u64) -> u64 {
     before
 }
 
+/// One bit for each of 64 slots, so that a fetch finds the changed ones without visiting all.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct News(Arc<AtomicU64>);
+
+impl News {
+    pub(crate) const SLOTS: usize = 64;
+
+    /// Creates the slot for a bit.
+    pub(crate) fn slot(&self, bit: usize) -> SharedSlot {
+        SharedSlot {
+            news: (self.clone(), 1 << bit),
+            ..SharedSlot::default()
+        }
+    }
+
+    /// Returns and clears the bits of the slots that have news.
+    pub(crate) fn take(&self) -> u64 {
+        match self.0.load(Relaxed) {
+            0 => 0,
+            _ => self.0.swap(0, Acquire),
+        }
+    }
+}
+
 /// The shared state of one partition in a watchlist.
 #[derive(Debug, Default)]
 pub(crate) struct SharedSlot {
+    news: (News, u64),
     /// Written by the owner.
     changes: AtomicU64,
     /// Written by the fetch.
@@ -129,6 +154,13 @@ impl SharedSlot {
 
     pub(crate) fn count_change(&self) {
         self.changes.fetch_add(1, Release);
+        self.add_news();
+    }
+
+    /// Makes the next check include this slot.
+    pub(crate) fn add_news(&self) {
+        let (news, bit) = &self.news;
+        news.0.fetch_or(*bit, Release);
     }
 
     pub(crate) fn changes(&self) -> u64 {

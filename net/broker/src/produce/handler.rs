@@ -7,19 +7,18 @@
 //! another shard appends the batches, this costs a round trip to it, and is only done while the
 //! memory for frames is scarce.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use config::is_internal;
 use controller::Image;
-use controller::image::Topic;
+use controller::image::{Partition, Topic};
 use record::BatchHeader;
 use server::{
     DeferredReply, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
 };
 use types::limits::CLUSTER_PARTITIONS_MAX;
-use types::{ByteCount, ErrorCode, LeaderEpoch, Monotonic, NodeId, PartitionIndex, TopicPartition};
+use types::{ByteCount, ErrorCode, Monotonic, NodeId, TopicPartition};
 use wire::api::ApiKey;
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::produce::{LEADER_VERSION, PartitionResponse, RecordError, RequestView};
@@ -31,7 +30,7 @@ use super::pending::{self, Dispatch};
 use super::sequences;
 use crate::api::{
     Access, Budget, ByOwner, HandlerResult, LeaderHints, Rejections, RequestContext, affinity,
-    check_leader, error_text, on, op, outcome, partition_id, resolve, throttle_ms,
+    check_leader, error_text, find_partition, on, op, outcome, partition_id, resolve, throttle_ms,
 };
 use crate::mutants::{self, Mutant};
 use crate::partition::{Acks, AppendRejection};
@@ -210,17 +209,20 @@ fn plan(
     let RequestContext { shard, session, .. } = *context;
     let refusal = authorize_transaction(context, view).err();
     let request_code = request_error(view);
-    let mut outcomes = Vec::with_capacity(view.partition_count().min(CLUSTER_PARTITIONS_MAX));
-    let mut by_owner = ByOwner::new();
+    let count = view.partition_count().min(CLUSTER_PARTITIONS_MAX);
+    let mut outcomes = Vec::with_capacity(count);
+    let mut by_owner = ByOwner::with_capacity(count.div_ceil(shard.router.shards().into()));
+    let deadline = disk_deadline(view, received);
     let image = shard.image();
     let mut repeats = Budget::for_repeats();
-    let mut seen = BTreeSet::new();
+    let mut seen = hashbrown::HashSet::with_capacity(count.saturating_sub(FEW_PARTITIONS));
     for topic in view.topics() {
         let resolved = writable(context, &image, &topic.topic);
         let forbidden = resolved
             .err()
             .filter(|&code| code == ErrorCode::TopicAuthorizationFailed);
         let request_code = refusal.or(forbidden).or(request_code);
+        let resolved = resolved.map(|topic| (topic, image.min_insync_replicas(topic)));
         for partition in topic.partitions {
             let slot = outcomes.len();
             if slot == CLUSTER_PARTITIONS_MAX {
@@ -236,22 +238,17 @@ fn plan(
                 outcome.error_code = code.code();
                 continue;
             }
-            let known = match &resolved {
-                Ok(topic) => locate(topic, partition.index, shard.node()),
-                Err(code) => Err(*code),
-            };
-            // Limit duplicates, because each entry holds its result in memory until the response is
-            // sent.
-            let known = known.and_then(|(id, epoch)| {
+            let records = partition.records.as_ref();
+            let header = records.and_then(|it| BatchHeader::read(it).ok());
+            let checked = resolved.and_then(|(topic, min_isr)| {
+                let (id, entry) = locate(topic, partition.index, shard.node())?;
+                // Each duplicate holds its result in memory until the response is sent.
                 if slot >= FEW_PARTITIONS && !seen.insert(id) && !repeats.take() {
                     return Err(ErrorCode::InvalidRequest);
                 }
-                Ok((id, epoch))
+                let has_min_isr = entry.isr().count() >= entry.min_isr(min_isr);
+                check_records(view, has_min_isr, records, header).map(|()| (id, entry.leader_epoch))
             });
-            let records = partition.records.as_ref();
-            let header = records.and_then(|it| BatchHeader::read(it).ok());
-            let checked =
-                known.and_then(|it| check_records(shard, view, it.0, records, header).map(|()| it));
             let first_sequence = sequences::first_sequence(
                 session,
                 (&topic.topic, partition.index),
@@ -267,7 +264,7 @@ fn plan(
                         first_sequence,
                         is_forwarded: session.is_forwarded(),
                         leader_epoch,
-                        deadline: disk_deadline(view, received),
+                        deadline,
                     };
                     by_owner.push(shard.router.owner(partition), slot, part);
                 }
@@ -309,18 +306,14 @@ fn writable<'a>(
     Ok(topic)
 }
 
-/// Looks up a partition and its leader epoch, and checks that this node leads it.
+/// Looks up a partition, and checks that this node leads it.
 fn locate(
     topic: &Topic,
     index: i32,
     node: NodeId,
-) -> Result<(TopicPartition, LeaderEpoch), ErrorCode> {
-    let index = PartitionIndex::new(index);
-    let found = index.and_then(|index| Some((index, topic.partition(index)?)));
-    let (partition, entry) = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    check_leader(entry, node, -1)?;
-    let topic = topic.id;
-    Ok((TopicPartition { topic, partition }, entry.leader_epoch))
+) -> Result<(TopicPartition, &Partition), ErrorCode> {
+    let (id, entry) = find_partition(topic, index)?;
+    check_leader(entry, node, -1).map(|()| (id, entry))
 }
 
 /// Returns the error, if any, that applies to every partition of the request.
@@ -335,9 +328,8 @@ fn request_error(view: &RequestView) -> Option<ErrorCode> {
 
 /// Runs the checks that need only the metadata and the batch header.
 fn check_records(
-    shard: &Shard,
     view: &RequestView,
-    id: TopicPartition,
+    has_min_isr: bool,
     records: Option<&bytes::Bytes>,
     header: Option<&BatchHeader>,
 ) -> Result<(), ErrorCode> {
@@ -357,7 +349,7 @@ fn check_records(
         }
     }
     let waits_for_isr = view.acks() == -1 || view.transactional_id().is_some();
-    if waits_for_isr && !has_min_isr(shard, id) {
+    if waits_for_isr && !has_min_isr {
         return Err(ErrorCode::NotEnoughReplicas);
     }
     Ok(())

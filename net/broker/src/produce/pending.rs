@@ -11,7 +11,7 @@ use types::{ErrorCode, Monotonic, ShardId};
 use super::acknowledge::{Results, Targets, acknowledge_each};
 use super::append::append_each;
 use super::transactional;
-use crate::api::ByOwner;
+use crate::api::{ByOwner, Slots};
 use crate::partition::Acks;
 use crate::shard::{AppendAck, AppendPart, Pending, Shard, ShardRequest, ShardResponse};
 use crate::transactions::Transactions;
@@ -58,7 +58,7 @@ pub(super) async fn start_all(
     transactions: &Transactions,
     by_owner: ByOwner<AppendPart>,
     dispatch: Dispatch,
-) -> Vec<(Vec<usize>, PendingAppend)> {
+) -> Vec<(Slots, PendingAppend)> {
     let deadline = dispatch.deadline.after(OWNER_GRACE);
     let mut appends = Vec::with_capacity(by_owner.groups().len());
     let mut awaited = Vec::new();

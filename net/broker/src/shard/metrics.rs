@@ -58,7 +58,7 @@ families! {
     /// Bytes written to segments.
     SEGMENT_BYTES = "riverrun_segment_bytes_total", Counter, ["shard", "directory"], "";
     /// Size from which a partition's pending batches bypass the journal. On a saturated disk, the
-    /// node lowers this size if doing so raises its throughput.
+    /// node lowers this size unless doing so lowers its throughput.
     DIRECT_WRITE_THRESHOLD = "riverrun_direct_write_threshold_bytes", Gauge, ["shard", "directory"], "";
     /// Segments that were found to be corrupt or partly unreadable.
     SEGMENTS_DAMAGED = "riverrun_segments_damaged_total", Counter, ["shard", "directory"],

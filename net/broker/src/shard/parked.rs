@@ -20,7 +20,7 @@ pub struct WaitPart {
     pub fetched: (Offset, ByteCount),
 }
 
-/// What one fetch waits for.
+/// What one fetch waits for. Only builds for tests fill it in.
 #[derive(Debug, Default)]
 pub struct Awaited {
     pub parts: Vec<WaitPart>,

@@ -1,7 +1,6 @@
 //! Finds the shard of a partition or of a quota entity.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use controller::quota::{EntityName, QuotaEntity};
@@ -14,8 +13,8 @@ use super::placement::Places;
 pub struct Router {
     own: ShardId,
     shards: u16,
-    /// The keys are topic IDs, which compare faster as numbers.
-    topics: RefCell<BTreeMap<u128, Places>>,
+    /// It is never iterated, so its order does not matter.
+    topics: RefCell<hashbrown::HashMap<TopicId, Places>>,
 }
 
 impl Router {
@@ -40,7 +39,7 @@ impl Router {
     /// refuse the request, so the result is this one.
     pub fn owner(&self, id: TopicPartition) -> ShardId {
         let topics = self.topics.borrow();
-        let places = topics.get(&u128::from_le_bytes(id.topic.0));
+        let places = topics.get(&id.topic);
         let place = places.and_then(|it| *it.get(id.partition.index())?);
         place.map_or(self.own, |it| it.shard)
     }
@@ -48,11 +47,10 @@ impl Router {
     pub(crate) fn update(&self, placed: &[(TopicId, Places)]) {
         let mut topics = self.topics.borrow_mut();
         for (topic, places) in placed {
-            let key = u128::from_le_bytes(topic.0);
             if places.iter().any(Option::is_some) {
-                topics.insert(key, Arc::clone(places));
+                topics.insert(*topic, Arc::clone(places));
             } else {
-                topics.remove(&key);
+                topics.remove(topic);
             }
         }
     }

@@ -228,7 +228,7 @@ impl Shard {
     }
 
     /// Like [`Self::partitions`], but yields in between.
-    pub(crate) fn walk(&self) -> Walk<'_, TableKey, Rc<Partition>> {
+    pub(crate) fn walk(&self) -> Walk<'_, TopicPartition, Rc<Partition>> {
         Walk::new(&self.table.partitions)
     }
 
@@ -545,7 +545,9 @@ impl<'a> TopicConfigs<'a> {
 /// partitions.
 #[derive(Default)]
 pub(crate) struct PartitionTable {
-    partitions: RefCell<BTreeMap<TableKey, Rc<Partition>>>,
+    partitions: RefCell<BTreeMap<TopicPartition, Rc<Partition>>>,
+    /// The same, for the lookups of each batch. It is never iterated, so its order does not matter.
+    index: RefCell<hashbrown::HashMap<TopicPartition, Rc<Partition>>>,
     #[cfg(test)]
     pub(crate) visits: Cell<usize>,
 }
@@ -554,7 +556,7 @@ impl PartitionTable {
     pub(crate) fn get(&self, id: TopicPartition) -> Option<Rc<Partition>> {
         #[cfg(test)]
         self.visits.update(|visits| visits + 1);
-        self.partitions.borrow().get(&table_key(id)).map(Rc::clone)
+        self.index.borrow().get(&id).map(Rc::clone)
     }
 
     pub(crate) fn all(&self) -> Vec<Rc<Partition>> {
@@ -571,7 +573,7 @@ impl PartitionTable {
     pub(crate) fn of_topic(&self, topic: TopicId) -> Vec<TopicPartition> {
         let partition = PartitionIndex::ZERO;
         let partitions = self.partitions.borrow();
-        let from = partitions.range(table_key(TopicPartition { topic, partition })..);
+        let from = partitions.range(TopicPartition { topic, partition }..);
         let ids = from
             .map(|(_, it)| it.id())
             .take_while(|id| id.topic == topic);
@@ -582,19 +584,13 @@ impl PartitionTable {
     }
 
     pub(crate) fn insert(&self, partition: Rc<Partition>) {
-        self.partitions
-            .borrow_mut()
-            .insert(table_key(partition.id()), partition);
+        let id = partition.id();
+        self.index.borrow_mut().insert(id, Rc::clone(&partition));
+        self.partitions.borrow_mut().insert(id, partition);
     }
 
     pub(crate) fn remove(&self, id: TopicPartition) -> Option<Rc<Partition>> {
-        self.partitions.borrow_mut().remove(&table_key(id))
+        self.index.borrow_mut().remove(&id);
+        self.partitions.borrow_mut().remove(&id)
     }
-}
-
-/// Has the order of a [`TopicPartition`], but is compared without a call to `memcmp`.
-type TableKey = (u128, PartitionIndex);
-
-fn table_key(id: TopicPartition) -> TableKey {
-    (u128::from_be_bytes(id.topic.0), id.partition)
 }

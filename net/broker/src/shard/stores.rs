@@ -138,7 +138,16 @@ impl Stores {
             causes,
         } = LogPlacement::new(shard, directories, logs);
         let mut stores = Vec::with_capacity(by_directory.len() + 1);
-        for (directory, logs) in directories.list.iter().zip(by_directory) {
+        let mut limits = Vec::new();
+        for directory in &directories.list {
+            limits.push(match directory.found {
+                Ok(_) => runtime::write_limits(&directory.path).await,
+                Err(_) => runtime::WriteLimits::default(),
+            });
+        }
+        for ((directory, logs), own) in directories.list.iter().zip(by_directory).zip(&limits) {
+            let sharing = limits.iter().filter(|it| it.disk == own.disk);
+            let options = options.within(own, sharing.map(|_| 1).sum());
             let opened = match &directory.found {
                 Ok((layout, replayed)) => {
                     let (logs, work) = (logs.clone(), blocking_work.clone());

@@ -23,7 +23,7 @@ use super::led::{acknowledgement, leader};
 use super::service::Shares;
 use super::sessions::{End, Handle, Step, Stepped, WirePartition, connection_of};
 use crate::api::{
-    Access, ByOwner, HandlerResult, LeaderHints, RequestContext, check_leader, decode,
+    Access, ByOwner, HandlerResult, LeaderHints, RequestContext, Slots, check_leader, decode,
     find_partition, is_stale_leader_error, logged_client, op, outcome, respond, respond_later,
 };
 use crate::groups::allowed_group;
@@ -37,7 +37,7 @@ pub(super) struct Applied {
     /// Each partition with acknowledgements, and its error code if its shard does not respond.
     codes: Vec<(WirePartition, ErrorCode)>,
     /// The indexes in `codes` and the results of each shard.
-    stored: Vec<(Vec<usize>, Pending<Vec<ErrorCode>>)>,
+    stored: Vec<(Slots, Pending<Vec<ErrorCode>>)>,
     released: Vec<Pending<()>>,
 }
 

@@ -211,10 +211,10 @@ fn fetch_response(response: &fetch::Response, version: i16) -> Vec<Part<Bytes>> 
             let middle = records.len() / 2;
             let halves = [records.slice(..middle), records.slice(middle..)];
             let payloads = halves.map(|half| (half.clone(), half.len()));
-            writer.partition(&head, payloads.into()).unwrap();
+            writer.partition(&head, payloads).unwrap();
         }
     }
-    writer.finish(&response.node_endpoints).unwrap()
+    writer.finish(&response.node_endpoints, |it| it).unwrap()
 }
 
 fn check_fetch_response(body: &Bytes, version: i16) {
@@ -356,7 +356,7 @@ fn unsupported_versions_are_rejected() {
 fn finishing_a_response_without_a_declared_topic_panics() {
     let head = fetch::ResponseHead::default();
     let writer = fetch::ResponseWriter::<Bytes>::new(4, head, 1).unwrap();
-    let _parts = writer.finish(&[]);
+    let _parts = writer.finish(&[], |it| it);
 }
 
 proptest! {

@@ -10,6 +10,9 @@ use crate::messages::topic::TopicRef;
 use crate::primitive::{Layout, Writer};
 use crate::schema::{Message, Structure, Value, layout};
 
+/// The usual size of a partition without its records.
+const PARTITION_SIZE: usize = 48;
+
 /// The fields of a response that precede the topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResponseHead {
@@ -104,6 +107,12 @@ impl<P> ResponseWriter<P> {
         })
     }
 
+    /// Reserves memory for this many partitions and payloads.
+    pub fn reserve(&mut self, partitions: usize, payloads: usize) {
+        self.writer.reserve(partitions * PARTITION_SIZE);
+        self.payloads.reserve(payloads);
+    }
+
     /// Starts a topic with `partition_count` partitions.
     ///
     /// Panics if the previous topic is incomplete, if there are more topics than declared, or if
@@ -135,29 +144,35 @@ impl<P> ResponseWriter<P> {
     pub fn partition(
         &mut self,
         head: &PartitionHead,
-        records: Vec<(P, usize)>,
+        records: impl IntoIterator<Item = (P, usize)>,
     ) -> Result<(), Unencodable> {
         assert!(self.partitions_left > 0, "no more partitions than declared"); // invariant 1
         self.partitions_left -= 1;
         self.write_head(head)?;
-        let size = records.iter().map(|(_, size)| size).sum();
-        self.writer
-            .nullable_count(Some(size), self.layout.flexible)?;
-        let at_bytes = self.writer.size();
-        for (payload, size) in records {
-            self.payloads.push(InsertedPayload {
-                at_bytes,
-                payload,
-                size,
-            });
+        let before = self.payloads.len();
+        let inserted = records.into_iter().map(|(payload, size)| InsertedPayload {
+            at_bytes: 0,
+            payload,
+            size,
+        });
+        self.payloads.extend(inserted.filter(|it| it.size > 0));
+        let (_, added) = self.payloads.split_at_mut(before);
+        let size = added.iter().map(|it| it.size).sum();
+        (self.writer).nullable_count(Some(size), self.layout.flexible)?;
+        for payload in added {
+            payload.at_bytes = self.writer.size();
         }
         self.write_tagged_fields(head)?;
         self.end_topic_if_complete();
         Ok(())
     }
 
-    /// Finishes the response. Panics if any declared topic or partition was not written.
-    pub fn finish(mut self, node_endpoints: &[NodeEndpoint]) -> Result<Vec<Part<P>>, Unencodable> {
+    /// Finishes the response, and converts each part. Panics if any declared topic or partition was not written.
+    pub fn finish<T>(
+        mut self,
+        node_endpoints: &[NodeEndpoint],
+        convert: impl Fn(Part<P>) -> T,
+    ) -> Result<Vec<T>, Unencodable> {
         assert_eq!(self.topics_left, 0, "as many topics as declared"); // invariant 1
         assert_eq!(self.partitions_left, 0, "the last topic is complete"); // invariant 1
         end_with_endpoints(
@@ -169,19 +184,17 @@ impl<P> ResponseWriter<P> {
         let mut parts = Vec::with_capacity(2 * self.payloads.len() + 1);
         let mut rest = self.writer.into_bytes();
         let mut start = 0;
-        for inserted in self
-            .payloads
-            .into_iter()
-            .filter(|inserted| inserted.size > 0)
-        {
+        for inserted in self.payloads {
             if inserted.at_bytes > start {
-                parts.push(Part::Bytes(rest.split_to(inserted.at_bytes - start)));
+                parts.push(convert(Part::Bytes(
+                    rest.split_to(inserted.at_bytes - start),
+                )));
                 start = inserted.at_bytes;
             }
-            parts.push(Part::Payload(inserted.payload, inserted.size));
+            parts.push(convert(Part::Payload(inserted.payload, inserted.size)));
         }
         if !rest.is_empty() {
-            parts.push(Part::Bytes(rest));
+            parts.push(convert(Part::Bytes(rest)));
         }
         Ok(parts)
     }

@@ -56,7 +56,8 @@ impl RequestView {
         let mut rack_id = None;
         if version >= 11 {
             let text = reader.nullable_text(layout.flexible)?;
-            rack_id = Some(text.ok_or_else(|| reader.malformed("a string, not null"))?);
+            let text = text.ok_or_else(|| reader.malformed("a string, not null"))?;
+            rack_id = Some(text).filter(|it| !it.is_empty());
         }
         read_tagged_fields(&mut reader, layout, &mut replica)?;
         Ok(Self {
@@ -115,6 +116,11 @@ impl RequestView {
     /// Returns the client's rack, or an empty string if it has none.
     pub fn rack_id(&self) -> &str {
         self.rack_id.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the number of requested partitions in all topics, including duplicates.
+    pub fn partition_count(&self) -> usize {
+        self.topics.partition_count
     }
 
     /// Iterates over the requested topics in request order.

@@ -6,6 +6,7 @@ use record::{Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress};
 use types::ErrorCode;
 use wire::messages::{fetch, list_offsets};
 
+use super::fetch_session::FetchSession;
 use super::topic::Topic;
 use crate::harness::context::{ClientContext, error_name, is_transient};
 use crate::harness::link::{DATA_VERSIONS_MAX, Link, LinkError, pause};
@@ -18,6 +19,9 @@ const SEEK_PERCENT: u64 = 4;
 
 /// The percentage of fetches that leave out a partition, as clients do while they have its records.
 const PAUSE_PERCENT: u64 = 20;
+
+/// The percentage of consumers that use a fetch session.
+const SESSION_PERCENT: u64 = 40;
 
 /// The fetch position in one partition.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +40,7 @@ pub(crate) struct Consumer {
     wait_max_ms: i32,
     min_bytes: i32,
     partition_max_bytes: i32,
+    session: Option<FetchSession>,
     gave_up: bool,
 }
 
@@ -59,6 +64,10 @@ impl Consumer {
             wait_max_ms: rng.pick(&[5, 50, 400]),
             min_bytes: rng.pick(&[1, 1, 1, 4_000]),
             partition_max_bytes: rng.pick(&[1, 3_000, 50_000, 1_000_000]),
+            session: rng
+                .clone()
+                .percent(SESSION_PERCENT)
+                .then(FetchSession::default),
             gave_up: false,
             rng,
         }
@@ -68,6 +77,7 @@ impl Consumer {
     pub(crate) async fn run(mut self) {
         while !self.is_done() {
             let version_max = self.rng.pick(DATA_VERSIONS_MAX);
+            self.session = self.session.take().map(|_| FetchSession::default());
             let Ok(mut link) = Link::dial(&self.context, version_max).await else {
                 pause(&mut self.rng, 2, 50).await;
                 continue;
@@ -88,7 +98,9 @@ impl Consumer {
             self.reset_positions(link).await?;
             let requested_at = self.context.mark();
             let request = self.request();
-            let response = link.call(&self.context, &request).await?;
+            let Some(response) = self.fetch(link, &request).await? else {
+                continue;
+            };
             if response.error_code != 0 {
                 self.unexpected("a fetch", response.error_code);
                 continue;
@@ -111,6 +123,18 @@ impl Consumer {
             self.seek();
         }
         Ok(())
+    }
+
+    async fn fetch(
+        &mut self,
+        link: &mut Link,
+        request: &fetch::Request,
+    ) -> Result<Option<fetch::Response>, LinkError> {
+        let Some(session) = &mut self.session else {
+            return link.call(&self.context, request).await.map(Some);
+        };
+        let response = link.call(&self.context, &session.reduce(request)).await?;
+        Ok(session.restore(request, response))
     }
 
     fn request(&mut self) -> fetch::Request {

@@ -5,6 +5,7 @@ pub(crate) mod admin;
 pub(crate) mod audit;
 pub(crate) mod committer;
 pub(crate) mod consumer;
+mod fetch_session;
 pub(crate) mod group;
 pub(crate) mod member;
 pub(crate) mod offsets;
