@@ -200,7 +200,7 @@ impl Estimator {
     /// Returns a limit per second, if there is one. It is never zero.
     pub(super) fn limit(&self, resource: Resource) -> Option<u64> {
         let limits = [self.disk_limit(resource), self.ceilings[resource]];
-        limits.into_iter().flatten().min()
+        limits.into_iter().flatten().filter(|&it| it > 0).min()
     }
 
     /// The same without a cgroup's limit.
