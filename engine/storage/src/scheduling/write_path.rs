@@ -23,7 +23,10 @@ pub(crate) const PATH_WINDOW: Duration = Duration::from_millis(250);
 const QUEUED_FACTOR: u32 = 3;
 
 /// Direct writes must store this percentage of what the journal did.
-const KEPT_PERCENT: u64 = 90;
+const KEPT_PERCENT: u64 = 95;
+
+/// Single windows are noisy, so a verdict takes this many more for one side than for the other.
+const LEAD: i8 = 4;
 
 /// A new baseline slows producers down for a moment, so it is left out unless the disk is this busy.
 const REMEASURED_PERCENT: u64 = 90;
@@ -61,11 +64,11 @@ pub(super) struct WritePath {
     backoff: Backoff,
 }
 
-/// The number of windows in a row that stored too little, and the total number of the others.
 #[derive(Clone, Copy, Debug, Default)]
 struct Direct {
-    misses: u32,
-    gains: u32,
+    /// The windows that stored enough, less those that did not, and whether that has reached [`LEAD`].
+    lead: i8,
+    is_proven: bool,
     /// The wait until the baseline is measured again, because a disk's limits may change.
     renewal: Backoff,
 }
@@ -142,7 +145,7 @@ impl WritePath {
     }
 
     pub(super) fn is_on_trial(&self) -> bool {
-        self.direct.is_some_and(|it| it.gains < TRIAL_WINDOWS)
+        self.direct.is_some_and(|it| !it.is_proven)
     }
 
     pub(super) fn add(&mut self, pass: Pass, size: u64) {
@@ -205,17 +208,17 @@ impl WritePath {
     fn judge(&mut self, mut direct: Direct, sample: Sample, window: Duration) -> Option<Direct> {
         let now = self.counted_to;
         let is_trial = self.is_on_trial();
-        let misses_max = TRIAL_WINDOWS * if is_trial { 2 } else { 4 };
         if sample.exceeds(self.baseline, KEPT_PERCENT) {
-            direct.misses = 0;
-            direct.gains = direct.gains.saturating_add(1);
+            direct.lead = (direct.lead + 1).min(LEAD);
+            direct.is_proven |= direct.lead == LEAD;
         } else if !sample.is_draining() {
-            direct.misses += 1;
+            direct.lead -= 1;
         }
         let is_old = direct.renewal.is_over(now)
             && sample.is_busy(REMEASURED_PERCENT)
             && self.known.is_none();
-        if direct.misses < misses_max && sample.length < window * misses_max && !is_old {
+        let was_idle = sample.length >= window * TRIAL_WINDOWS * if is_trial { 2 } else { 4 };
+        if direct.lead > -LEAD && !was_idle && !is_old {
             return Some(direct);
         }
         if is_trial {
@@ -310,6 +313,16 @@ mod tests {
             assert!(percent <= 1, "{direct}: {percent}");
             assert!((2..=24).contains(&switches), "{direct}: {switches}");
         }
+    }
+
+    #[test]
+    fn an_occasional_good_window_does_not_keep_slower_direct_writes() {
+        let (mut disk, mut percent_sum) = (Disk::new(65, 0), 0);
+        for second in 0..300 {
+            disk.direct = if second % 4 == 1 { 64 } else { 50 };
+            percent_sum += disk.run(1_000, 1).0;
+        }
+        assert!(percent_sum / 300 <= 10, "{percent_sum}");
     }
 
     #[test]
