@@ -208,11 +208,13 @@ impl WritePath {
     fn judge(&mut self, mut direct: Direct, sample: Sample, window: Duration) -> Option<Direct> {
         let now = self.counted_to;
         let is_trial = self.is_on_trial();
-        if sample.exceeds(self.baseline, KEPT_PERCENT) {
-            direct.lead = (direct.lead + 1).min(LEAD);
+        if !sample.is_draining() {
+            let is_enough = sample.exceeds(self.baseline, KEPT_PERCENT);
+            // A clear loss counts twice, so that it ends sooner.
+            let is_far_below = !sample.exceeds(self.baseline, SATURATED_PERCENT);
+            let step = if is_enough { 1 } else { -1 } - i8::from(is_far_below);
+            direct.lead = (direct.lead + step).min(LEAD);
             direct.is_proven |= direct.lead == LEAD;
-        } else if !sample.is_draining() {
-            direct.lead -= 1;
         }
         let is_old = direct.renewal.is_over(now)
             && sample.is_busy(REMEASURED_PERCENT)
