@@ -218,7 +218,7 @@ impl<S> WritingHalf<S> {
         if response.size() >= YIELD_SIZE_MIN {
             runtime::yield_if_due().await;
         }
-        // Each large chunk splits the buffer, whose rest would otherwise be allocated anew.
+        // Each large chunk splits the buffer, whose remainder would otherwise be reallocated.
         let sizes = response.chunks().iter().map(|it| it.size().as_usize());
         let copied: usize = sizes.filter(|&it| it <= COPIED_SIZE_MAX).sum();
         (self.small).reserve(HEAD_SIZE_MAX + copied.min(FLUSH_SIZE_MAX.as_usize()));

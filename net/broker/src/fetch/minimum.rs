@@ -18,7 +18,7 @@ impl Minimum {
         Self { size, dropped }
     }
 
-    /// Starts the count anew, before a check.
+    /// Resets the count before a check.
     pub(super) fn begin(&self, watchlist: &Watchlist) {
         watchlist.set_lacking(self.size);
     }

@@ -151,7 +151,7 @@ pub(super) struct Watchlist {
     charged: usize,
 }
 
-/// Who a fetch says that it is from, and what it may read from.
+/// The fields of a request that decide which replicas and records it may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reader {
     /// Whether its version is too old to read from a follower (KIP-392).

@@ -20,7 +20,7 @@ pub struct WaitPart {
     pub fetched: (Offset, ByteCount),
 }
 
-/// What one fetch waits for. Only builds for tests fill it in.
+/// The wake-up conditions of a parked fetch. Only test builds set them.
 #[derive(Debug, Default)]
 pub struct Awaited {
     pub parts: Vec<WaitPart>,
